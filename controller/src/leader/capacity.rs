@@ -64,10 +64,11 @@ fn unreported(
 }
 
 /// Whether a holder may soon have free permits. A draining worker gives back its unused permits. A
-/// worker that lost its connection, or has not found this leader yet, may have some.
+/// worker that lost its connection, or has not found this leader yet, may have some. Permits that a
+/// worker has given back are free after their commit, unless the limit has fallen.
 fn may_spare(
     (worker, granted): (NodeId, Granted),
-    pool: &PoolKey,
+    (table, pool): (&GrantTable, &PoolKey),
     permits: &LeaderPermits,
     observed: &Observed,
     now: MonotonicMs,
@@ -75,7 +76,9 @@ fn may_spare(
     match observed.worker(worker).filter(|w| w.has_reported()) {
         Some(known) => {
             let report = permits.report(worker, pool).unwrap_or_default();
-            known.draining && report.in_flight < granted.n
+            let is_lower = report.sequence == granted.sequence && report.ceiling < granted.n;
+            let is_moving = is_lower && table.excess(pool).is_empty();
+            (known.draining || is_moving) && report.in_flight < granted.n
         }
         None => permits.is_expected(worker, now),
     }
@@ -205,7 +208,7 @@ impl Term {
             // Permits may be idle on workers that no gateway sends to. They move away once they are
             // reported.
             let may_move = unreported.iter().any(|worker| ejected.contains(worker));
-            let may_spare = |share| may_spare(share, &need.pool, permits, observed, now);
+            let may_spare = |share| may_spare(share, (table, &need.pool), permits, observed, now);
             let may_return = is_throttled && may_run && table.shares(&need.pool).any(may_spare);
             Planned::Grow {
                 pool: need.pool.clone(),
@@ -227,11 +230,16 @@ impl Term {
         unreported: &[NodeId],
         now: MonotonicMs,
     ) {
+        let is_changing = |worker: &NodeId| self.proposals.commits.changes(*worker, &pool);
         match plan {
             GrowPlan::Commit(changes) => {
                 self.note_given(&changes);
                 self.push_urgent(changes);
                 self.needs.await_grant(key, pool, now);
+            }
+            // These workers have given their idle permits back since their reports.
+            GrowPlan::UseIdle(workers) if workers.iter().all(is_changing) => {
+                self.needs.await_change(key, pool, now);
             }
             GrowPlan::UseIdle(workers) => self.answer_with(key, &pool, &workers),
             GrowPlan::Move(_) => {
@@ -449,22 +457,24 @@ mod tests {
 
     /// The pool has two permits, both with one worker.
     #[test]
-    fn unused_permits_of_a_draining_worker_are_waited_for() {
+    fn unused_permits_that_a_worker_gives_back_are_waited_for() {
         let pool = PoolKey::unreserved(&"123456789012".parse().unwrap());
         let (id, incarnation, now) = (NodeId(1), Incarnation(1), MonotonicMs(60_000));
         let mut table = GrantTable::default();
         let registered = table.register_worker(id, incarnation, GrantSequence(1));
         registered.unwrap();
-        for (draining, in_flight, expected) in [
-            (false, 0, false),
-            (true, 0, true),
-            (true, 1, true),
-            (true, 2, false),
+        for (draining, ceiling, in_flight, expected) in [
+            (false, 2, 0, false),
+            (false, 1, 1, true),
+            (false, 0, 2, false),
+            (true, 2, 0, true),
+            (true, 2, 1, true),
+            (true, 2, 2, false),
         ] {
             let timing = PermitTiming::default();
             let mut permits = LeaderPermits::elected(timing, &table, MonotonicMs(0));
             let report = PoolReport {
-                ceiling: 2,
+                ceiling,
                 in_flight,
                 sequence: GrantSequence(2),
             };
@@ -496,8 +506,8 @@ mod tests {
                 sequence: GrantSequence(2),
                 incarnation,
             };
-            let may_spare = may_spare((id, granted), &pool, &permits, &observed, now);
-            assert_eq!(may_spare, expected, "{draining} {in_flight}");
+            let may_spare = may_spare((id, granted), (&table, &pool), &permits, &observed, now);
+            assert_eq!(may_spare, expected, "{draining} {ceiling} {in_flight}");
         }
     }
 

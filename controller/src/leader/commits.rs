@@ -4,6 +4,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
+use hearth_core::ids::{NodeId, PoolKey};
 use hearth_core::permits::GrantChange;
 
 /// Highest number of changes in one entry. A change is at most about 300 bytes of JSON, an entry at
@@ -12,6 +13,8 @@ const BATCH_MAX: usize = 128;
 /// Highest number of waiting changes of each kind. Beyond it the newest are refused, and the tick
 /// repeats the important ones.
 const QUEUE_MAX: usize = 65_536;
+/// Highest number of waiting changes that are searched. More wait only after an outage.
+const LOOKED_AT_MAX: usize = 8 * BATCH_MAX;
 
 /// The queue of changes for the log.
 #[derive(Debug, Default)]
@@ -20,7 +23,8 @@ pub(crate) struct Commits {
     /// an outage.
     urgent: VecDeque<GrantChange>,
     queue: VecDeque<GrantChange>,
-    in_flight: bool,
+    /// The shares in the entry under way.
+    in_flight: Option<BTreeSet<(NodeId, PoolKey)>>,
 }
 
 impl Commits {
@@ -42,10 +46,18 @@ impl Commits {
         self.queue.len() > BATCH_MAX
     }
 
+    /// Whether a change of the share is in the entry under way, or waits for one of the next few.
+    pub(crate) fn changes(&self, worker: NodeId, pool: &PoolKey) -> bool {
+        let mut next = self.queue.iter().take(LOOKED_AT_MAX);
+        let share = (worker, pool.clone());
+        self.in_flight.iter().any(|shares| shares.contains(&share))
+            || next.any(|change| change.key() == (worker, pool))
+    }
+
     /// Returns the next entry, if there is one and none is under way. An entry names a (worker,
     /// pool) at most once, so a second change of a share waits for the next entry.
     pub(crate) fn next_batch(&mut self) -> Option<Vec<GrantChange>> {
-        if self.in_flight || (self.urgent.is_empty() && self.queue.is_empty()) {
+        if self.in_flight.is_some() || (self.urgent.is_empty() && self.queue.is_empty()) {
             return None;
         }
         let mut seen = BTreeSet::new();
@@ -66,13 +78,13 @@ impl Commits {
                 queue.push_front(change);
             }
         }
-        self.in_flight = true;
+        self.in_flight = Some(seen);
         Some(batch)
     }
 
     /// Notes that the entry under way was committed or has failed.
     pub(crate) fn on_done(&mut self) {
-        self.in_flight = false;
+        self.in_flight = None;
     }
 }
 
@@ -87,7 +99,7 @@ fn push(queue: &mut VecDeque<GrantChange>, change: GrantChange) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use hearth_core::ids::{GrantSequence, NodeId, PoolKey};
+    use hearth_core::ids::GrantSequence;
 
     fn shrink(worker: u64, n: u32) -> GrantChange {
         GrantChange::Shrink {
@@ -114,6 +126,19 @@ mod tests {
         assert_eq!(commits.next_batch(), Some(vec![shrink(1, 4)]));
         commits.on_done();
         assert_eq!(commits.next_batch(), None);
+    }
+
+    #[test]
+    fn a_share_changes_until_its_entry_is_committed() {
+        let (mut commits, change) = (Commits::default(), shrink(1, 0));
+        let pool = change.key().1.clone();
+        let changing = |commits: &Commits| [1, 2].map(|id| commits.changes(NodeId(id), &pool));
+        commits.push(change);
+        assert_eq!(changing(&commits), [true, false]);
+        commits.next_batch();
+        assert_eq!(changing(&commits), [true, false]);
+        commits.on_done();
+        assert_eq!(changing(&commits), [false, false]);
     }
 
     /// After an outage the repair of all workers' shares takes seconds. Gateways ask for permits in

@@ -216,6 +216,8 @@ impl Task {
                     }
                     if let Some(report) = self.on_order(order) {
                         send(report).await;
+                        // The hardest order for the leader: the report comes before any commit.
+                        heartbeat.reset_immediately();
                     }
                 }
                 _ = heartbeat.tick(), if is_registered => {

@@ -178,6 +178,51 @@ async fn an_idle_permit_moves_away_from_a_worker_that_does_not_keep_up() {
     assert_eq!((first.ceiling(&pool), second.ceiling(&pool)), (0, 1));
 }
 
+/// A worker gives an idle permit back, and reports that before the commit. Questions keep coming
+/// meanwhile. The permit is not in use, so no gateway gets the answer that the limit is reached.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_permit_on_its_way_to_another_worker_is_waited_for() {
+    let cluster = Cluster::start_with(1, |options| {
+        options.workers.silent_after = hearth_node::config::HumanDuration::from_secs(10);
+    })
+    .await;
+    let first = ScriptedWorker::start(&cluster, 11, 1).await;
+    let second = ScriptedWorker::start(&cluster, 12, 1).await;
+    for name in ["f", "g", "h"] {
+        cluster.function(1, &create(name)).await;
+        active(&cluster, 1, name).await;
+        cluster.function(1, &reserve(name, Some(1))).await;
+        let pool = reserved_pool(name);
+        let holder = until("the permit at a worker", async || {
+            need(&cluster, 1, name, 1, &[]).await;
+            let mut workers = [(11, &first), (12, &second)].into_iter();
+            workers.find_map(|(id, worker)| (worker.ceiling(&pool) == 1).then_some(id))
+        })
+        .await;
+        let request = pb::NeedCapacityRequest {
+            gateway_id: 5,
+            account: account().as_str().into(),
+            function: name.into(),
+            wanted: 1,
+            refused_by: vec![holder],
+            ejected: vec![holder],
+            ..pb::NeedCapacityRequest::default()
+        };
+        let asked = (0..100).map(async |turn| {
+            tokio::time::sleep(Duration::from_millis(turn)).await;
+            ask(&cluster, 1, request.clone()).await.outcome()
+        });
+        let outcomes = futures::future::join_all(asked).await;
+        assert!(!outcomes.contains(&Outcome::AtLimit), "{outcomes:?}");
+        let other = if holder == 11 { &second } else { &first };
+        until("the permit at the other worker", async || {
+            ask(&cluster, 1, request.clone()).await;
+            (other.ceiling(&pool) == 1).then_some(())
+        })
+        .await;
+    }
+}
+
 /// The only permit is with a worker that has just lost its connection. The permit may be idle. So
 /// no gateway gets the answer that the limit is reached before the worker has had time to come
 /// back.
