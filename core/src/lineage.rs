@@ -20,11 +20,24 @@ pub const FIRST_BYTES: usize = ";Lineage=00000000:1".len();
 /// The encodings of `|` by SDKs that quote the header as a part of a URL, as botocore does.
 const QUOTED: [&str; 2] = ["%7C", "%7c"];
 
+/// The length of a new trace id.
+const TRACE_ID_BYTES: usize = 74;
+
 /// Makes a new trace id in AWS's form:
 /// `Root=1-<seconds, hex>-<96 bits, hex>;Parent=<64 bits, hex>;Sampled=0`.
 pub fn new_trace_id(now: UnixMs, [a, b, parent]: [u64; 3]) -> String {
-    let (seconds, b) = (now.0 / 1_000, b >> 32);
-    format!("Root=1-{seconds:08x}-{a:016x}{b:08x};Parent={parent:016x};Sampled=0")
+    // Each request gets an id. `format!` with widths was 2 % of the gateway's time.
+    let mut id = String::with_capacity(TRACE_ID_BYTES);
+    let mut put = |before: &str, number: u64, digits: u32| {
+        id.push_str(before);
+        let digit = |place: u32| b"0123456789abcdef"[(number >> (4 * place) & 0xf) as usize];
+        id.extend((0..digits).rev().map(digit).map(char::from));
+    };
+    put("Root=1-", now.0 / 1_000, 8);
+    put("-", a, 16);
+    put("", b >> 32, 8);
+    put(";Parent=", parent, 16);
+    id + ";Sampled=0"
 }
 
 /// The short name of a function in a lineage.
@@ -132,6 +145,13 @@ pub fn kept(trace_id: &str) -> &str {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_new_trace_id_has_all_its_digits() {
+        let id = new_trace_id(UnixMs(0x0abc_def0 * 1_000), [0x12, 0x34 << 32, u64::MAX]);
+        let expected = "Root=1-0abcdef0-000000000000001200000034;Parent=ffffffffffffffff;Sampled=0";
+        assert_eq!((id.as_str(), id.len()), (expected, TRACE_ID_BYTES));
+    }
     use proptest::prelude::*;
 
     const ROOT: &str = "Root=1-5759e988-bd862e3fe1be46a994272793;Sampled=1";

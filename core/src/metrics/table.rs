@@ -25,12 +25,12 @@ impl Table {
     /// Adds values. Returns `false` if there is no room for them.
     pub fn add(&mut self, account: &AccountId, point: &Point) -> bool {
         let key = (account.clone(), point.metric.key(), point.unit.clone());
-        self.add_to(key, point.at_s, &point.stats)
+        self.add_to(&key, point.at_s, &point.stats)
     }
 
     /// Adds values to those of a key and a time. Returns `false` if there is no room for them.
-    pub fn add_to(&mut self, key: Key, at_s: u64, stats: &Stats) -> bool {
-        let known = self.series.get_mut(&key);
+    pub fn add_to(&mut self, key: &Key, at_s: u64, stats: &Stats) -> bool {
+        let known = self.series.get_mut(key);
         if let Some(known) = known.and_then(|times| times.get_mut(&at_s)) {
             known.merge(stats);
             return true;
@@ -40,7 +40,7 @@ impl Table {
             return false;
         }
         self.bytes = bytes;
-        let times = self.series.entry(key).or_default();
+        let times = self.series.entry(key.clone()).or_default();
         times.insert(at_s, stats.clone());
         true
     }

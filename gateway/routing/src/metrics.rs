@@ -4,10 +4,13 @@
 use std::sync::Arc;
 
 use hearth_core::ids::AccountId;
+use hearth_core::metrics::Key;
 use hearth_kit::{Counted, Counters};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
+
+use crate::catalog::Entry;
 
 /// Metrics of the invoke path.
 #[derive(Clone, Debug)]
@@ -76,18 +79,30 @@ impl Metrics {
 
     /// Counts something that happened once to a function, for CloudWatch.
     pub(crate) fn count(&self, name: &str, (account, function): (&AccountId, &str), unix_ms: u64) {
-        let counted = Counted {
-            namespace: "AWS/Lambda",
-            dimensions: &[&[], &[("FunctionName", function)]],
-        };
-        let once = [(name, "Count", 1.0)];
-        self.counters.count((account, unix_ms), counted, &once);
+        let keys = keys(name, account, function);
+        self.counters.add(&keys, unix_ms, 1.0);
+    }
+
+    /// Counts a throttled invocation. Throttles come in floods, so the entry keeps their keys.
+    pub(crate) fn throttled(&self, entry: &Entry, unix_ms: u64) {
+        let make = || keys("Throttles", &entry.key.account, entry.key.function.as_str());
+        let keys = entry.throttles.get_or_init(make);
+        self.counters.add(keys, unix_ms, 1.0);
     }
 
     /// Records the time until an invocation got its sandbox or gave up.
     pub(crate) fn queued_ms(&self, ms: u64) {
         self.queue_seconds.observe(seconds(ms));
     }
+}
+
+/// Returns the keys of a count for a function and for its account.
+fn keys(name: &str, account: &AccountId, function: &str) -> Vec<Key> {
+    let counted = Counted {
+        namespace: "AWS/Lambda",
+        dimensions: &[&[], &[("FunctionName", function)]],
+    };
+    counted.keys(account, name, "Count")
 }
 
 impl EventMetrics {

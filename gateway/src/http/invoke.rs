@@ -19,7 +19,7 @@ use http::header::{CONTENT_TYPE, HeaderName, HeaderValue};
 use http::request::Parts;
 use http::{HeaderMap, Response, StatusCode};
 
-use super::trace::TRACE_ID;
+use super::trace::{TRACE_ID, TRACEPARENT};
 use crate::app::App;
 use crate::platform::{self, Calling};
 use hearth_kit::Caller;
@@ -33,11 +33,13 @@ const EXECUTION_ARN: HeaderName = HeaderName::from_static("x-amz-durable-executi
 const REMAPPED_LENGTH: HeaderName = HeaderName::from_static("x-amzn-remapped-content-length");
 
 /// The members in headers that only the general decoder reads.
-const UNUSUAL: [&str; 3] = [
-    "x-amz-client-context",
-    "x-amz-durable-execution-name",
-    "x-amz-tenant-id",
+static UNUSUAL: [HeaderName; 3] = [
+    HeaderName::from_static("x-amz-client-context"),
+    HeaderName::from_static("x-amz-durable-execution-name"),
+    HeaderName::from_static("x-amz-tenant-id"),
 ];
+const INVOCATION_TYPE: HeaderName = HeaderName::from_static("x-amz-invocation-type");
+const LOG_TYPE: HeaderName = HeaderName::from_static("x-amz-log-type");
 
 /// An invocation with a checked signature and a complete body.
 #[derive(Debug)]
@@ -71,13 +73,13 @@ impl Call {
 
 /// Returns the trace that a request belongs to.
 pub(crate) fn trace(headers: &HeaderMap) -> Trace<'_> {
-    let header = |name: &str| {
+    let header = |name: HeaderName| {
         let value = headers.get(name).and_then(|value| value.to_str().ok());
         value.unwrap_or_default()
     };
     Trace {
-        id: header(TRACE_ID.as_str()),
-        parent: header("traceparent"),
+        id: header(TRACE_ID),
+        parent: header(TRACEPARENT),
     }
 }
 
@@ -104,7 +106,7 @@ pub(super) async fn handle(app: &Arc<App>, call: &Call) -> Result<Response<Bytes
         trace: trace(&call.parts.headers),
     };
     if kind == "Event" {
-        let arn = accept(&app.lambda, invocation, name).await?;
+        let arn = Box::pin(accept(&app.lambda, invocation, name)).await?;
         let accepted = respond(StatusCode::ACCEPTED, &call.request_id, Bytes::new());
         return Ok(of_execution(accepted, arn));
     }
@@ -142,10 +144,10 @@ fn plain(call: &Call) -> Option<InvocationRequest> {
         return None;
     };
     name.parse::<FunctionName>().ok()?;
-    if call.parts.uri.query().is_some() || UNUSUAL.iter().any(|name| headers.contains_key(*name)) {
+    if call.parts.uri.query().is_some() || UNUSUAL.iter().any(|name| headers.contains_key(name)) {
         return None;
     }
-    let one_of = |header: &str, known: &[&str]| match headers.get(header) {
+    let one_of = |header: HeaderName, known: &[&str]| match headers.get(header) {
         None => Some(None),
         Some(value) => {
             let text = known
@@ -156,11 +158,8 @@ fn plain(call: &Call) -> Option<InvocationRequest> {
     };
     Some(InvocationRequest {
         function_name: Some(name.clone()),
-        invocation_type: one_of(
-            "x-amz-invocation-type",
-            &["RequestResponse", "DryRun", "Event"],
-        )?,
-        log_type: one_of("x-amz-log-type", &["None", "Tail"])?,
+        invocation_type: one_of(INVOCATION_TYPE, &["RequestResponse", "DryRun", "Event"])?,
+        log_type: one_of(LOG_TYPE, &["None", "Tail"])?,
         payload: Some(call.body.clone()),
         ..InvocationRequest::default()
     })

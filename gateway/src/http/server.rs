@@ -74,7 +74,8 @@ pub(crate) async fn run(
             Arc::clone(&app),
             grpc.clone(),
             Arc::clone(&builder),
-            token.clone(),
+            // Each poll of a token takes its lock, so connections do not share one.
+            token.child_token(),
         );
         connections.spawn(async move {
             let _place = place;

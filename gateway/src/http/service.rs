@@ -19,6 +19,9 @@
 //!    connection is closed if a part of the body was not read.
 //! 10. The answer is sent (`sending`). It keeps its memory and counts as in flight until it is
 //!     written.
+//!
+//! The futures of all ways but that of `Invoke` are boxed. Their state would enlarge that of each
+//! invocation, which is copied for each request.
 
 use hearth_kit::Asked;
 use hearth_lambda::codes;
@@ -83,7 +86,7 @@ pub(super) async fn serve(
 ) -> Result<Response<Sending>, Infallible> {
     let at_url = url::address(&app, &request);
     if at_url.is_none() && is_grpc(&request) {
-        return grpc::serve(&app, routes, request, (peer, exchange)).await;
+        return Box::pin(grpc::serve(&app, routes, request, (peer, exchange))).await;
     }
     exchange.count(&app.admission.metrics.in_flight);
     let request_id = app.seams.random.uuid();
@@ -114,7 +117,7 @@ pub(super) async fn serve(
     });
     let is_invoke = at_url.is_none() && is_invocation(request.uri());
     let span = span(is_invoke || is_at_api, &request_id);
-    let parent = request.headers().get("traceparent");
+    let parent = request.headers().get(trace::TRACEPARENT);
     if let Some(parent) = parent.and_then(|value| value.to_str().ok()) {
         hearth_node::telemetry::set_parent(&span, parent);
     }
@@ -126,8 +129,6 @@ pub(super) async fn serve(
         memory: &memory,
     };
     let mut handled = async {
-        // Boxed: few requests are for URLs and fronts, and the state of these futures would enlarge
-        // that of all requests.
         match (at_url, front) {
             (Some(address), _) => {
                 let asked = (address, client);
@@ -220,7 +221,7 @@ async fn handle(
     let (mut parts, mut body) = request.into_parts();
     if is_code(&parts.uri) {
         seen.service = "code";
-        return Handled::unsigned(code(app, &parts, request_id).await);
+        return Handled::unsigned(Box::pin(code(app, &parts, request_id)).await);
     }
     if reported::is_report(app, &parts) {
         (seen.service, seen.operation) = ("s3", Some("Report"));
@@ -242,7 +243,8 @@ async fn handle(
     trace::ensure_trace_id(&mut parts.headers, &app.seams);
     legacy::name_service(&mut parts);
     if let Some(found) = app.services.find(&parts) {
-        return services::handle(app, (found, client), &parts, &mut body, request_id, seen).await;
+        let answer = services::handle(app, (found, client), &parts, &mut body, request_id, seen);
+        return Box::pin(answer).await;
     }
     let own = app.auth.services();
     if let Some(service) = OtherService::of(&parts, own) {
@@ -374,8 +376,6 @@ async fn answer(
         let service = app.services.named("lambda");
         let service = service.ok_or_else(|| ApiError::internal_failure("no Lambda"))?;
         let answer = services::answer(app, service, Ok(route), (caller, asked), (&parts, &sent));
-        // Boxed: the largest handler would enlarge the state of each invocation, which is copied
-        // for each request.
         return Ok(Box::pin(answer).await?);
     }
     let call = Call {
@@ -388,7 +388,7 @@ async fn answer(
     if !is_streamed {
         return Ok(invoke::handle(app, &call).await?.map(full));
     }
-    Ok(match invoke_stream::handle(app, &call).await? {
+    Ok(match Box::pin(invoke_stream::handle(app, &call)).await? {
         Answered::Whole(response) => response.map(full),
         Answered::Streamed(response) => {
             response.map(|stream| Either::Right(tonic::body::Body::new(stream)))

@@ -8,6 +8,7 @@ use http::HeaderMap;
 use http::header::{HeaderName, HeaderValue};
 
 pub(super) const TRACE_ID: HeaderName = HeaderName::from_static("x-amzn-trace-id");
+pub(super) const TRACEPARENT: HeaderName = HeaderName::from_static("traceparent");
 
 /// Returns the trace of a W3C `traceparent` (`00-<128 bits, hex>-<64 bits, hex>-<flags, hex>`) in
 /// AWS's form. The first 32 bits stand where AWS has the seconds, as in OpenTelemetry's collectors.
@@ -41,14 +42,14 @@ pub(crate) fn ensure_trace_id(headers: &mut HeaderMap, seams: &Seams) {
     if sent.is_some_and(|id| id.len() <= TRACE_ID_MAX_BYTES) {
         return;
     }
-    let sent = headers.get("traceparent").and_then(|v| v.to_str().ok());
+    let sent = headers.get(TRACEPARENT).and_then(|v| v.to_str().ok());
     let id = sent.and_then(of_w3c);
     let new_id = || {
         let random = &seams.random;
         let chance = [random.u64(), random.u64(), random.u64()];
         new_trace_id(UnixMs(seams.clock.unix_ms()), chance)
     };
-    if let Ok(value) = HeaderValue::from_str(&id.unwrap_or_else(new_id)) {
+    if let Ok(value) = HeaderValue::try_from(id.unwrap_or_else(new_id)) {
         headers.insert(TRACE_ID, value);
     }
 }

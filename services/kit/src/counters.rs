@@ -22,6 +22,22 @@ pub struct Counted<'a> {
     pub dimensions: &'a [&'a [(&'a str, &'a str)]],
 }
 
+impl Counted<'_> {
+    /// Returns the keys of a metric, one for each list of dimensions.
+    pub fn keys(&self, account: &AccountId, name: &str, unit: &str) -> Vec<Key> {
+        let owned = |(name, value): &(&str, &str)| ((*name).to_owned(), (*value).to_owned());
+        let key = |dimensions: &&[(&str, &str)]| {
+            let metric = Metric {
+                namespace: self.namespace.to_owned(),
+                name: name.to_owned(),
+                dimensions: dimensions.iter().map(owned).collect(),
+            };
+            (account.clone(), metric.key(), unit.to_owned())
+        };
+        self.dimensions.iter().map(key).collect()
+    }
+}
+
 impl Counters {
     /// Changes or reads the table.
     pub fn with<T>(&self, change: impl FnOnce(&mut Table) -> T) -> T {
@@ -35,26 +51,16 @@ impl Counters {
         counted: Counted<'_>,
         values: &[(&str, &str, f64)],
     ) {
-        let at_s = unix_ms / 1_000;
-        let mut all: Vec<(Key, Stats)> = Vec::new();
-        for dimensions in counted.dimensions {
-            let dimensions = dimensions.iter();
-            let dimensions =
-                dimensions.map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
-            let mut metric = Metric {
-                namespace: counted.namespace.to_owned(),
-                name: String::new(),
-                dimensions: dimensions.collect(),
-            };
-            for (name, unit, value) in values {
-                (*name).clone_into(&mut metric.name);
-                let key = (account.clone(), metric.key(), (*unit).to_owned());
-                all.push((key, Stats::of(*value, 1.0)));
-            }
+        for (name, unit, value) in values {
+            self.add(&counted.keys(account, name, unit), unix_ms, *value);
         }
-        // All requests of this gateway share the lock, so the keys are ready before.
+    }
+
+    /// Adds a value at a time. A caller that counts often keeps the keys.
+    pub fn add(&self, keys: &[Key], unix_ms: u64, value: f64) {
+        let (at_s, stats) = (unix_ms / 1_000, Stats::of(value, 1.0));
         self.with(|table| {
-            for (key, stats) in all {
+            for key in keys {
                 table.add_to(key, at_s - at_s % MINUTE_S, &stats);
             }
         });

@@ -1,6 +1,9 @@
 //! The signature that a request presents in the `Authorization` header, or in the `X-Amz-*`
 //! parameters of a presigned URL. This module only parses it. Nothing is trusted yet.
 
+use std::borrow::Cow;
+
+use http::header::{AUTHORIZATION, DATE, HeaderName};
 use http::request::Parts;
 use time::format_description::BorrowedFormatItem;
 use time::format_description::well_known::Rfc2822;
@@ -16,6 +19,10 @@ use crate::router::query_pairs;
 /// The format of a time such as `20150830T123600Z`.
 const ISO_BASIC: &[BorrowedFormatItem<'static>] =
     format_description!("[year][month][day]T[hour][minute][second]Z");
+/// The length of such a time.
+const ISO_BASIC_BYTES: usize = 16;
+const AMZ_DATE: HeaderName = HeaderName::from_static("x-amz-date");
+const SECURITY_TOKEN: HeaderName = HeaderName::from_static("x-amz-security-token");
 /// The longest validity of a presigned URL: seven days.
 const MAX_EXPIRY_SECONDS: i64 = 604_800;
 /// The most signed headers. No client sends so many, and each request costs a walk over the list.
@@ -41,7 +48,7 @@ pub(super) struct Presented {
 
 impl Presented {
     pub(super) fn of(parts: &Parts) -> Result<Self, ApiError> {
-        if parts.headers.contains_key(http::header::AUTHORIZATION) {
+        if parts.headers.contains_key(AUTHORIZATION) {
             return from_header(parts);
         }
         let is_presigned = parts
@@ -94,9 +101,10 @@ pub fn claimed_service(parts: &Parts) -> Option<String> {
         let scope = credential.strip_suffix(TERMINATOR)?.strip_suffix('/')?;
         Some(scope.rsplit_once('/')?.1.to_owned())
     };
-    if let Some(header) = parts.headers.get(http::header::AUTHORIZATION) {
+    if let Some(header) = parts.headers.get(AUTHORIZATION) {
         let (_, fields) = header.to_str().ok()?.split_once("Credential=")?;
-        return service(fields.split([',', ' ']).next()?);
+        let end = fields.bytes().position(|byte| matches!(byte, b',' | b' '));
+        return service(&fields[..end.unwrap_or(fields.len())]);
     }
     let mut pairs = query_pairs(parts.uri.query()?);
     let (_, credential) = pairs.find(|(name, _)| name == "X-Amz-Credential")?;
@@ -110,9 +118,15 @@ pub(super) fn iso_basic(time: OffsetDateTime) -> String {
         .expect("the format names components that every time has")
 }
 
-fn parse_iso_basic(text: &str) -> Option<OffsetDateTime> {
-    let time = PrimitiveDateTime::parse(text, ISO_BASIC).ok()?;
-    Some(time.assume_utc())
+/// The time of a signature, and its text as it is signed.
+type Time<'a> = (OffsetDateTime, Cow<'a, str>);
+
+fn parse_iso_basic(text: &str) -> Option<Time<'_>> {
+    let time = PrimitiveDateTime::parse(text, ISO_BASIC).ok()?.assume_utc();
+    // The parser also takes a sign before the year.
+    let is_as_signed = text.len() == ISO_BASIC_BYTES;
+    let text = is_as_signed.then_some(Cow::Borrowed(text));
+    Some((time, text.unwrap_or_else(|| iso_basic(time).into())))
 }
 
 fn incomplete(message: impl Into<String>) -> ApiError {
@@ -120,7 +134,7 @@ fn incomplete(message: impl Into<String>) -> ApiError {
 }
 
 fn from_header(parts: &Parts) -> Result<Presented, ApiError> {
-    let header = text(parts, "authorization").unwrap_or_default();
+    let header = text(parts, &AUTHORIZATION).unwrap_or_default();
     let (algorithm, fields) = header.trim().split_once(' ').unwrap_or((header, ""));
     if algorithm != ALGORITHM {
         return Err(incomplete(format!(
@@ -175,25 +189,26 @@ fn from_header(parts: &Parts) -> Result<Presented, ApiError> {
         signature,
         time,
     };
-    fields.presented(text(parts, "x-amz-security-token").map(str::to_owned), None)
+    fields.presented(text(parts, &SECURITY_TOKEN).map(str::to_owned), None)
 }
 
-fn text<'a>(parts: &'a Parts, header: &str) -> Option<&'a str> {
+fn text<'a>(parts: &'a Parts, header: &HeaderName) -> Option<&'a str> {
     parts
         .headers
         .get(header)
         .and_then(|value| value.to_str().ok())
 }
 
-fn header_time(parts: &Parts) -> Option<OffsetDateTime> {
-    if let Some(date) = text(parts, "x-amz-date") {
+fn header_time(parts: &Parts) -> Option<Time<'_>> {
+    if let Some(date) = text(parts, &AMZ_DATE) {
         return parse_iso_basic(date);
     }
-    let date = text(parts, "date")?;
+    let date = text(parts, &DATE)?;
     // The time is converted to UTC. A time with an offset may be too late for that.
     let with_offset = || {
         let time = OffsetDateTime::parse(date, &Rfc2822).ok()?;
-        time.checked_to_offset(UtcOffset::UTC)
+        let time = time.checked_to_offset(UtcOffset::UTC)?;
+        Some((time, iso_basic(time).into()))
     };
     parse_iso_basic(date).or_else(with_offset)
 }
@@ -244,22 +259,23 @@ struct Fields<'a> {
     credential: &'a str,
     signed_headers: &'a str,
     signature: &'a str,
-    time: OffsetDateTime,
+    time: Time<'a>,
 }
 
 impl Fields<'_> {
     fn presented(
-        &self,
+        self,
         session_token: Option<String>,
         expires: Option<Duration>,
     ) -> Result<Presented, ApiError> {
-        if self.signed_headers.split(';').count() > MAX_SIGNED_HEADERS {
+        let signed_headers = self.signed_headers.to_ascii_lowercase();
+        let names = signed_headers.split(';').take(MAX_SIGNED_HEADERS + 1);
+        let mut names: Vec<&str> = names.collect();
+        if names.len() > MAX_SIGNED_HEADERS {
             return Err(incomplete("Too many signed headers."));
         }
-        let signed_headers = self.signed_headers.to_ascii_lowercase();
         // Each signed header is copied into the signed text. So a large header that is named often
         // would take much memory.
-        let mut names: Vec<&str> = signed_headers.split(';').collect();
         names.sort_unstable();
         if names.windows(2).any(|pair| pair[0] == pair[1]) {
             return Err(incomplete("A signed header is named more than once."));
@@ -289,8 +305,8 @@ impl Fields<'_> {
             service: service.to_owned(),
             signed_headers,
             signature: self.signature.to_owned(),
-            time: self.time,
-            time_text: iso_basic(self.time),
+            time: self.time.0,
+            time_text: self.time.1.into_owned(),
             session_token,
             expires,
         })

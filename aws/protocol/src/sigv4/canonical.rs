@@ -1,14 +1,12 @@
 //! The canonical request, from which both sides compute the signature. For every service but S3 the
 //! path is resolved, and escaped once more than it was sent.
 
-use std::fmt::Write as _;
-
 use http::request::Parts;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 use sha2::{Digest as _, Sha256};
 
-use super::ALGORITHM;
 use super::key::KeyScope;
+use super::{ALGORITHM, TERMINATOR};
 
 /// All characters except RFC 3986's unreserved ones.
 pub(super) const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
@@ -18,9 +16,8 @@ pub(super) const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'~');
 const ESCAPED_IN_PATH: &AsciiSet = &ESCAPED.remove(b'/');
 /// The initial size of a canonical request's text. It is enough for most requests, so that the text
-/// is not moved while it grows. The next constant is the initial size of the string to sign.
+/// is not moved while it grows.
 const HEAD_BYTES: usize = 1_000;
-const TO_SIGN_BYTES: usize = 200;
 /// The service with paths that are signed as they are sent. "You do not normalize URI paths for
 /// requests to Amazon S3", because a key may have empty segments.
 /// <https://docs.aws.amazon.com/AmazonS3/latest/API/sig-v4-header-based-auth.html>
@@ -29,7 +26,8 @@ pub(super) const PATHS_AS_SENT: &str = "s3";
 /// Whether the signature of a path is also valid for another path, because `.` and `..` are
 /// resolved before signing. Escaped dots are not resolved.
 pub(super) fn is_ambiguous(path: &str, service: &str) -> bool {
-    service != PATHS_AS_SENT && path.split('/').any(|segment| matches!(segment, "." | ".."))
+    let is_dots = |segment| matches!(segment, "." | "..");
+    service != PATHS_AS_SENT && path.contains('.') && path.split('/').any(is_dots)
 }
 
 /// Returns the canonical request without its last line, the digest of the body.
@@ -73,11 +71,16 @@ pub(super) fn string_to_sign(
     let mut digest = Sha256::new();
     digest.update(head);
     digest.update(body_digest);
-    let digest = hex::encode(digest.finalize());
-    let mut out = String::with_capacity(TO_SIGN_BYTES);
-    // Writing to a string does not fail.
-    let _ = write!(out, "{ALGORITHM}\n{time}\n{scope}\n{digest}");
-    out
+    let scope = [scope.date, scope.region, scope.service, TERMINATOR].join("/");
+    [ALGORITHM, time, &scope, &hex(&digest.finalize().into())].join("\n")
+}
+
+/// Returns a digest in hexadecimal digits. `hex::encode` adds one character at a time, which was a
+/// fifth of the check of a signature.
+pub(super) fn hex(digest: &[u8; 32]) -> String {
+    let mut digits = vec![0; 2 * digest.len()];
+    hex::encode_to_slice(digest, &mut digits).expect("each byte has two digits");
+    String::from_utf8(digits).expect("digits are ASCII")
 }
 
 /// Returns the path for the signature. Dot segments and empty segments are resolved, and the result
@@ -95,7 +98,8 @@ fn path(sent: &str) -> String {
     }
     let mut out = String::with_capacity(sent.len() + 8);
     for segment in &segments {
-        let _ = write!(out, "/{}", utf8_percent_encode(segment, ESCAPED_IN_PATH));
+        out.push('/');
+        out.extend(utf8_percent_encode(segment, ESCAPED_IN_PATH));
     }
     if segments.is_empty() || sent.ends_with('/') {
         out.push('/');
@@ -105,6 +109,9 @@ fn path(sent: &str) -> String {
 
 /// Returns the parameters in the order of their escaped names and values, without the named one.
 fn query(sent: &str, without_parameter: &str) -> String {
+    if sent.is_empty() {
+        return String::new();
+    }
     let mut pairs: Vec<(String, String)> = sent
         .split('&')
         .filter(|pair| !pair.is_empty())

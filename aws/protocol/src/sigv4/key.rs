@@ -2,24 +2,13 @@
 //! them, because a derivation takes four HMACs and a client uses one key all day.
 
 use std::collections::HashMap;
-use std::fmt::{self, Write as _};
+use std::fmt;
 use std::sync::{Mutex, PoisonError};
 
 use hmac::{Hmac, KeyInit as _, Mac as _};
 use sha2::Sha256;
 
 use super::{SecretKey, TERMINATOR};
-
-/// The initial room for the scope after an access key's id. It is enough for most scopes, so that
-/// the text is not moved while it grows.
-const SCOPE_BYTES: usize = 48;
-
-/// Returns the HMAC-SHA256 of a text.
-pub(super) fn hmac(key: &[u8], text: &str) -> [u8; 32] {
-    let mut mac = Hmac::<Sha256>::new_from_slice(key).expect("HMAC takes keys of any length");
-    mac.update(text.as_bytes());
-    mac.finalize().into_bytes().into()
-}
 
 /// The scope of a signing key: `<date>/<region>/<service>`.
 #[derive(Debug, Clone, Copy)]
@@ -40,9 +29,10 @@ impl fmt::Display for KeyScope<'_> {
     }
 }
 
-/// A derived key. Its Debug form does not show it.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) struct SigningKey([u8; 32]);
+/// A key for HMAC-SHA256. It is hashed already, which saves a third of the work for each signature.
+/// Its Debug form does not show it.
+#[derive(Clone)]
+pub(super) struct SigningKey(Hmac<Sha256>);
 
 impl fmt::Debug for SigningKey {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -51,16 +41,21 @@ impl fmt::Debug for SigningKey {
 }
 
 impl SigningKey {
-    pub(super) fn derive(secret: &SecretKey, scope: KeyScope<'_>) -> Self {
-        let start = format!("AWS4{}", secret.expose());
-        let key = hmac(start.as_bytes(), scope.date);
-        let key = hmac(&key, scope.region);
-        let key = hmac(&key, scope.service);
-        Self(hmac(&key, TERMINATOR))
+    fn new(key: &[u8]) -> Self {
+        Self(Hmac::new_from_slice(key).expect("HMAC takes keys of any length"))
     }
 
-    pub(super) fn sign(&self, string_to_sign: &str) -> [u8; 32] {
-        hmac(&self.0, string_to_sign)
+    pub(super) fn derive(secret: &SecretKey, scope: KeyScope<'_>) -> Self {
+        let start = Self::new(format!("AWS4{}", secret.expose()).as_bytes());
+        let steps = [scope.date, scope.region, scope.service, TERMINATOR];
+        steps
+            .iter()
+            .fold(start, |key, text| Self::new(&key.sign(text)))
+    }
+
+    pub(super) fn sign(&self, text: &str) -> [u8; 32] {
+        let mac = self.0.clone().chain_update(text);
+        mac.finalize().into_bytes().into()
     }
 }
 
@@ -95,9 +90,7 @@ impl KeyCache {
         secret: &SecretKey,
         scope: KeyScope<'_>,
     ) -> SigningKey {
-        let mut name = String::with_capacity(access_key_id.len() + SCOPE_BYTES);
-        // Writing to a string does not fail.
-        let _ = write!(name, "{access_key_id}/{scope}");
+        let name = [access_key_id, scope.date, scope.region, scope.service].join("/");
         // A panic cannot leave a partial entry, so the entries behind a poisoned lock are valid.
         let mut generations = self
             .generations
@@ -105,14 +98,14 @@ impl KeyCache {
             .unwrap_or_else(PoisonError::into_inner);
         let [young, old] = &mut *generations;
         if let Some(entry) = young.get(&name).filter(|entry| entry.secret == *secret) {
-            return entry.key;
+            return entry.key.clone();
         }
         let known = old.remove(&name).filter(|entry| entry.secret == *secret);
         let entry = known.unwrap_or_else(|| Entry {
             secret: secret.clone(),
             key: SigningKey::derive(secret, scope),
         });
-        let key = entry.key;
+        let key = entry.key.clone();
         if young.len() >= self.capacity {
             *old = std::mem::take(young);
         }
@@ -141,10 +134,9 @@ mod tests {
     #[test]
     fn derived_key_is_that_of_aws_documentation() {
         let secret = SecretKey::new("wJalrXUtnFEMI/K7MDENG+bPxRfiCYEXAMPLEKEY");
-        assert_eq!(
-            hex::encode(SigningKey::derive(&secret, SCOPE).0),
-            "c4afb1cc5771d871763a393e44b703571b55cc28424d1a5e86da6ed3c154a4b9"
-        );
+        let key = "c4afb1cc5771d871763a393e44b703571b55cc28424d1a5e86da6ed3c154a4b9";
+        let expected = SigningKey::new(&hex::decode(key).unwrap()).sign("text");
+        assert_eq!(SigningKey::derive(&secret, SCOPE).sign("text"), expected);
     }
 
     #[test]
@@ -155,11 +147,11 @@ mod tests {
             cache.key(&format!("AKID{i}"), &secret, SCOPE);
         }
         assert!(cache.len() <= 16, "{}", cache.len());
-        let first = cache.key("AKID", &secret, SCOPE);
-        assert_eq!(first, cache.key("AKID", &secret, SCOPE));
+        let first = cache.key("AKID", &secret, SCOPE).sign("");
+        assert_eq!(first, cache.key("AKID", &secret, SCOPE).sign(""));
         let rotated = SecretKey::new("two");
-        let second = cache.key("AKID", &rotated, SCOPE);
-        assert_eq!(second, SigningKey::derive(&rotated, SCOPE));
+        let second = cache.key("AKID", &rotated, SCOPE).sign("");
+        assert_eq!(second, SigningKey::derive(&rotated, SCOPE).sign(""));
         assert_ne!(first, second);
     }
 }

@@ -18,7 +18,7 @@ use crate::error::ApiError;
 /// The largest difference of a client's clock, forward or back.
 const MAX_SKEW: Duration = Duration::minutes(15);
 /// Half the number of signing keys in the cache. There is one per access key and day, and each
-/// takes some 200 bytes.
+/// takes some 400 bytes.
 const KEY_CACHE_CAPACITY: usize = 4_096;
 /// The longest name of a region where any region is accepted. The name is stored with the key
 /// before the signature is compared.
@@ -247,7 +247,7 @@ impl Pending {
                 }
             }
             Body::Undeclared(rest) => {
-                let digest = hex::encode(body_digest);
+                let digest = canonical::hex(body_digest);
                 compare(&rest.presented, &rest.key, &rest.head, &digest)?;
             }
         }
@@ -293,12 +293,9 @@ fn compare(
 ) -> Result<(), ApiError> {
     let time = &presented.time_text;
     let text = canonical::string_to_sign(time, presented.scope(), head, body_digest);
-    let expected = hex::encode(key.sign(&text));
-    if expected
-        .as_bytes()
-        .ct_eq(presented.signature.as_bytes())
-        .into()
-    {
+    let expected = canonical::hex(&key.sign(&text));
+    let (expected, given) = (expected.as_bytes(), presented.signature.as_bytes());
+    if expected.ct_eq(given).into() {
         Ok(())
     } else {
         Err(mismatch())

@@ -86,13 +86,13 @@ impl Lookups {
     ) -> Result<Arc<Record>, Error> {
         let key = FunctionKey::new(&function.account, &function.name);
         match self.known(&key, function) {
-            // The future is boxed: few functions are pending, and its timer would enlarge the state
-            // of all invocations.
+            // The futures are boxed: few functions are pending or unknown, and the questions would
+            // enlarge the state of all invocations.
             Some(record) if record.is_pending(function.qualifier.as_ref()) => {
                 Box::pin(self.settled(function, &key, record, now)).await
             }
             Some(record) => Ok(record),
-            None => self.asked(function, &key, now, false).await,
+            None => Box::pin(self.asked(function, &key, now, false)).await,
         }
     }
 

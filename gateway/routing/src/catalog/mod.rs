@@ -10,13 +10,14 @@ mod urls;
 mod watch;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use hearth_core::attached::{EventInvokeMembers, LATEST, UrlConfig};
 use hearth_core::error::{Error, ErrorCode};
 use hearth_core::function::{Function, FunctionVersion, State};
 use hearth_core::ids::{AccountId, Version, VersionKey};
 use hearth_core::lineage::Mark;
+use hearth_core::metrics;
 use hearth_core::name::{FunctionName, FunctionRef, Qualifier, function_arn};
 use hearth_core::policy::{self, Policy};
 use hearth_core::versions::Alias;
@@ -73,6 +74,8 @@ pub struct Entry {
     pub mark: Mark,
     /// Whether the function may continue a recursive loop.
     pub may_loop: bool,
+    /// The keys of the metric `Throttles`, from the first throttle on.
+    pub(crate) throttles: OnceLock<Vec<metrics::Key>>,
     state: State,
 }
 
@@ -99,6 +102,7 @@ impl Entry {
             timeout_s: version.config.timeout_s,
             mark: Mark::of(&arn),
             may_loop: function.attached.allows_recursion,
+            throttles: OnceLock::new(),
             arn,
             role: version.config.role.clone(),
             dead_letter: version.config.dead_letter(),

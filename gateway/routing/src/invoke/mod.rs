@@ -274,9 +274,8 @@ impl Invoker {
     }
 
     fn count_throttle(&self, call: &InvokeCall) {
-        let (key, unix_ms) = (&call.entry.key, self.parts.seams.clock.unix_ms());
-        let function = (&key.account, key.function.as_str());
-        self.parts.metrics.count("Throttles", function, unix_ms);
+        let unix_ms = self.parts.seams.clock.unix_ms();
+        self.parts.metrics.throttled(&call.entry, unix_ms);
     }
 
     /// Runs an invocation on the version that its entry names.

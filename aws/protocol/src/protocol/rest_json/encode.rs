@@ -1,9 +1,11 @@
 //! The encoder of responses, from outputs and errors. The HTTP server adds the Date header.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use http::header::{CONTENT_TYPE, HeaderName, HeaderValue, RETRY_AFTER};
 use http::{Response, StatusCode};
-use serde_json::{Map, Value};
+use serde_json::Value;
 
 use super::names::{self, Towards};
 use crate::error::ApiError;
@@ -109,20 +111,21 @@ fn respond(status: StatusCode, request_id: &str, body: Bytes) -> Response<Bytes>
 /// them.
 pub fn encode_error(error: &ApiError, request_id: &str) -> Response<Bytes> {
     let code = error.code();
-    let mut body = Map::new();
+    let mut body = BTreeMap::new();
     if let Some(reason) = error.reason().filter(|_| code.body.has_reason) {
-        body.insert("Reason".to_owned(), reason.into());
+        body.insert("Reason", reason);
     }
     if let Some(error_type) = error.error_type() {
-        body.insert("Type".to_owned(), error_type.into());
+        body.insert("Type", error_type);
     }
     let message = if code.body.has_capital {
         "Message"
     } else {
         "message"
     };
-    body.insert(message.to_owned(), error.message().into());
-    let body = Value::Object(body).to_string();
+    body.insert(message, error.message());
+    // Texts can always be written as JSON.
+    let body = serde_json::to_vec(&body).unwrap_or_default();
     let mut response = respond(error.status(), request_id, body.into());
     let headers = response.headers_mut();
     headers.insert(ERROR_TYPE, HeaderValue::from_static(code.name));
