@@ -15,8 +15,8 @@ use tonic::service::interceptor::InterceptedService;
 use tonic::transport::{Channel, Endpoint, Uri};
 use tower::service_fn;
 
-use super::window;
 use super::{AddClusterId, ClusterIdentity};
+use super::{FRAME_MAX_BYTES, window};
 use crate::config::{DocumentedOptions, HumanDuration, HumanSize};
 use crate::net::SharedNet;
 
@@ -143,6 +143,7 @@ pub fn channel(
         .http2_keep_alive_interval(options.keep_alive_interval.0)
         .keep_alive_timeout(options.keep_alive_timeout.0)
         .keep_alive_while_idle(true)
+        .max_frame_size(FRAME_MAX_BYTES)
         .initial_stream_window_size(window(options.stream_window))
         .initial_connection_window_size(window(options.connection_window));
     let net = SharedNet::clone(net);

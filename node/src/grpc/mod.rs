@@ -27,6 +27,10 @@ pub use gathered::Gathered;
 pub use retry::{Backoff, retry};
 pub use server::{ClusterRouter, ClusterServer, ServeError, ServerOptions, serve, server};
 
+/// The largest HTTP/2 frame, in bytes. Each frame is one write, and a chunk of a payload fits into
+/// one. The default is 16 KiB.
+pub(crate) const FRAME_MAX_BYTES: u32 = 128 << 10;
+
 /// Ends a call that takes longer than `limit`. The caller does not learn how much of the work was
 /// done by then.
 pub async fn with_deadline<T>(

@@ -13,8 +13,7 @@ use tonic::transport::server::Router;
 use tower::layer::util::{Identity, Stack};
 use tracing::warn;
 
-use super::window;
-use super::{CheckClusterIdLayer, ClusterIdentity};
+use super::{CheckClusterIdLayer, ClusterIdentity, FRAME_MAX_BYTES, window};
 use crate::config::{DocumentedOptions, HumanDuration, HumanSize};
 use crate::net::{NetListener, NetStream};
 
@@ -95,6 +94,7 @@ pub fn server(options: &ServerOptions, identity: &ClusterIdentity) -> ClusterSer
         .http2_keepalive_interval(Some(options.keep_alive_interval.0))
         .http2_keepalive_timeout(Some(options.keep_alive_timeout.0))
         .max_concurrent_streams(options.max_streams_per_connection)
+        .max_frame_size(FRAME_MAX_BYTES)
         .initial_stream_window_size(window(options.stream_window))
         .initial_connection_window_size(window(options.connection_window))
         .layer(CheckClusterIdLayer::new(identity.clone()))

@@ -11,7 +11,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
-use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, ReadBuf};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, BufReader, ReadBuf};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio_rustls::{LazyConfigAcceptor, TlsConnector, client, server};
@@ -25,6 +25,7 @@ use super::refusal::explain;
 use super::verify::{Trust, Verifier};
 use super::{Inner, TlsError};
 use crate::clock::SharedClock;
+use crate::grpc::FRAME_MAX_BYTES;
 use crate::listen::ListenError;
 use crate::net::{Caller, Net, NetListener, NetStream, SharedNet};
 
@@ -37,6 +38,11 @@ const REFUSAL_LIMIT: Duration = Duration::from_secs(1);
 const COMPLAINT_EVERY_MS: u64 = 30_000;
 /// The most peers for which the last complaint is kept.
 const COMPLAINTS_MAX: usize = 64;
+
+/// The most bytes of one read on a connection to a worker.
+const READ_BYTES: usize = 64 << 10;
+/// The most bytes of one write. A whole HTTP/2 frame fits; rustls's own limit is smaller.
+const WRITE_BYTES: Option<usize> = Some(FRAME_MAX_BYTES as usize);
 
 /// The server name that rustls needs. It is never sent (no SNI), because the names are in the
 /// certificates' URIs.
@@ -53,7 +59,7 @@ pub(super) struct TlsNet {
 #[async_trait]
 impl Net for TlsNet {
     async fn connect(&self, addr: &str) -> io::Result<NetStream> {
-        let stream = self.plain.connect(addr).await?;
+        let stream = read_ahead(self.plain.connect(addr).await?, self.callee);
         let config = self.tls.now.load().configs.client(self.callee);
         let own = self.tls.name.to_string();
         let peer = Peer {
@@ -73,6 +79,16 @@ impl Net for TlsNet {
             guests: Arc::new(Semaphore::new(GUESTS_MAX)),
         }))
     }
+}
+
+/// Adds a buffer to a connection that a worker serves, because it carries payloads of megabytes.
+/// rustls reads 4 KiB at a time. Other connections stay without one: a controller has thousands.
+fn read_ahead(stream: NetStream, callee: NodeRole) -> NetStream {
+    if callee != NodeRole::Worker {
+        return stream;
+    }
+    let peer = stream.peer();
+    NetStream::new(BufReader::with_capacity(READ_BYTES, stream), peer)
 }
 
 /// Returns a network for a node that has a join token and no certificate. It trusts a controller of
@@ -147,7 +163,10 @@ async fn connect(
     let addr = stream.peer();
     let name = ServerName::try_from(SERVER_NAME).expect("a DNS name");
     match TlsConnector::from(config).connect(name, stream).await {
-        Ok(stream) => Ok(NetStream::new(Explained { stream, peer }, addr)),
+        Ok(mut stream) => {
+            stream.get_mut().1.set_buffer_limit(WRITE_BYTES);
+            Ok(NetStream::new(Explained { stream, peer }, addr))
+        }
         Err(error) => Err(peer.explained(&error)),
     }
 }
@@ -253,6 +272,7 @@ impl NetListener for TlsListener {
 /// the caller does not belong to this cluster.
 async fn handshake(tls: &Inner, stream: NetStream, guests: Arc<Semaphore>) -> Option<NetStream> {
     let addr = stream.peer();
+    let stream = read_ahead(stream, tls.name.role);
     let mut hello = LazyConfigAcceptor::new(rustls::server::Acceptor::default(), stream);
     let start = match (&mut hello).await {
         Ok(start) => start,
@@ -277,7 +297,8 @@ async fn handshake(tls: &Inner, stream: NetStream, guests: Arc<Semaphore>) -> Op
             let place = guests.acquire_owned().await.ok()?;
             Some(guest(stream, addr, place, GUEST_LIMIT))
         }
-        Ok(stream) => {
+        Ok(mut stream) => {
+            stream.get_mut().1.set_buffer_limit(WRITE_BYTES);
             let caller = caller(&stream)?;
             Some(NetStream::new(stream, addr).of_caller(caller))
         }

@@ -178,6 +178,8 @@ impl Reader {
             self.begin(assembling, event);
         } else {
             let mut assembling = assembling;
+            let whole = event.len() + assembling.invoke.rest_bytes as usize;
+            assembling.event.reserve(whole.min(SYNC_REQUEST_MAX_BYTES));
             assembling.event.extend_from_slice(&event);
             self.assembling.insert(id, assembling);
         }

@@ -260,8 +260,7 @@ impl Outbox {
         if unwanted.is_streamed {
             // The end must not overtake the parts, so it is one frame. A longer error is cut.
             rest.truncate(FRAME_BYTES);
-            // Reports may overtake this frame. Zero is the oldest possible count, so the frame
-            // undoes none of them.
+            // Reports may overtake this frame. The oldest count, zero, undoes none of them.
             received = 0;
         }
         let payload = rest.split_to(rest.len().min(FRAME_BYTES));
@@ -269,6 +268,7 @@ impl Outbox {
             id,
             function_error: outcome.function_error.to_owned(),
             last: rest.is_empty(),
+            rest_bytes: u32::try_from(rest.len()).unwrap_or_default(),
             log_tail: outcome.log_tail,
             billed_ms: outcome.billed_ms,
             idle: free.idle,

@@ -390,6 +390,7 @@ impl Invoker {
             invoked_arn: call.invoked_arn.clone(),
             payload: call.payload.clone(),
             last: false,
+            rest_bytes: 0,
             stream_window: call.parts.as_ref().map_or(0, |_| parts::WINDOW_BYTES),
         };
         let now = self.now();

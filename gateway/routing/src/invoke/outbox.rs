@@ -162,6 +162,7 @@ fn cut_invoke(mut invoke: Invoke, items: &mut VecDeque<Item>) -> Frame {
         .payload
         .split_off(invoke.payload.len().min(FRAME_BYTES));
     invoke.last = rest.is_empty();
+    invoke.rest_bytes = u32::try_from(rest.len()).unwrap_or_default();
     if !rest.is_empty() {
         items.push_back(Item::Rest {
             id: invoke.id,

@@ -248,6 +248,8 @@ impl Worker {
             return;
         }
         if let Some(pending) = self.in_flight().get_mut(&id) {
+            let whole = response.payload.len() + response.rest_bytes as usize;
+            pending.body.reserve(whole.min(RESPONSE_MAX_BYTES));
             pending.body.extend_from_slice(&response.payload);
             response.payload = Bytes::new();
             pending.head = Some(response);
