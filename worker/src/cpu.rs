@@ -3,12 +3,26 @@
 
 use std::sync::{Mutex, PoisonError};
 
-/// Shortest time between two readings of the idle time, microseconds. The kernel counts in steps of
-/// 10 ms.
-const EVERY_US: u64 = 100_000;
+/// A test for saturation. The kernel counts idle time in steps of 10 ms.
+struct Test {
+    /// Shortest time since the last reading, microseconds.
+    after_us: u64,
+    /// Share of idle time below which CPUs are saturated, percent.
+    idle_percent: u64,
+}
 
-/// Share of idle time below which CPUs are saturated, percent.
-const IDLE_PERCENT: u64 = 10;
+/// The test for the start of saturation is quick, because a burst starts many sandboxes meanwhile.
+const BEGINS: Test = Test {
+    after_us: 40_000,
+    idle_percent: 15,
+};
+
+/// The test for its end has a margin. Gateways send less to saturated CPUs, and this alone leaves
+/// them idle for up to a fifth of the time.
+const GOES_ON: Test = Test {
+    after_us: 100_000,
+    idle_percent: 30,
+};
 
 /// The CPUs that the worker may use.
 #[derive(Debug)]
@@ -38,7 +52,8 @@ impl Cpus {
     pub(crate) fn saturated(&self, now_us: u64, idle_us: impl FnOnce() -> Option<u64>) -> u32 {
         let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
         let passed_us = now_us.saturating_sub(last.at_us);
-        if passed_us >= EVERY_US
+        let test = if last.is_saturated { GOES_ON } else { BEGINS };
+        if passed_us >= test.after_us
             && let Some(idle_us) = idle_us()
         {
             let could_us = passed_us.saturating_mul(self.count);
@@ -46,7 +61,7 @@ impl Cpus {
             *last = Reading {
                 at_us: now_us,
                 idle_us,
-                is_saturated: idle_percent < IDLE_PERCENT,
+                is_saturated: idle_percent < test.idle_percent,
             };
         }
         if last.is_saturated {
@@ -68,10 +83,11 @@ mod tests {
             cpus.saturated(now_ms * 1_000, || Some(idle_ms * 1_000)) == 2
         };
         assert!(!at(10_000, 15_000));
-        assert!(!at(10_100, 15_020), "10 % of two CPUs");
-        assert!(at(10_200, 15_030));
-        assert!(at(10_299, 99_000), "not read yet");
-        assert!(!at(12_000, 18_000));
+        assert!(!at(10_100, 15_030), "15 % of two CPUs");
+        assert!(at(10_140, 15_040));
+        assert!(at(10_239, 99_000), "not read yet");
+        assert!(at(10_240, 15_090), "25 % do not end it");
+        assert!(!at(10_340, 15_150));
         assert_eq!(cpus.saturated(u64::MAX, || None), 0);
     }
 }

@@ -242,7 +242,7 @@ impl Worker {
                 let ran_ms = u64::from(response.billed_ms);
                 self.answers().on_answered(after_ms, ran_ms);
             }
-            pending.queue.on_ended(self, free(&response), now);
+            pending.queue.on_answered(self, free(&response), now);
             let payload = std::mem::take(&mut response.payload);
             pending.answer(Ok(reply(response, payload)));
             return;
@@ -283,7 +283,7 @@ impl Worker {
             pending.answer(Err(AttemptFailure::LostAfterTaken));
             return;
         };
-        pending.queue.on_ended(self, free(&head), now);
+        pending.queue.on_answered(self, free(&head), now);
         let body = std::mem::take(&mut pending.body).freeze();
         pending.answer(Ok(reply(head, body)));
     }

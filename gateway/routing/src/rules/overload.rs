@@ -9,25 +9,24 @@ use hearth_core::ids::MonotonicMs;
 /// capacity, the queue is empty within two seconds.
 pub(crate) const WAIT_MAX_MS: u64 = 500;
 
-/// Span over which the speed of service is measured, milliseconds.
-const WINDOW_MS: u64 = 500;
-
 /// The time for which the speed of a pause is remembered, milliseconds.
 const REMEMBERED_MS: u64 = 60_000;
 
-/// The number of requests served lately. It is counted in two windows: the present one and the one
-/// before.
+/// The number of requests served lately. It is counted in two windows of `WINDOW_MS` milliseconds:
+/// the present one and the one before.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct ServiceRate {
+pub(crate) struct ServiceRate<const WINDOW_MS: u64 = 500> {
     /// Number of the present window.
     window: u64,
     current: u64,
     previous: u64,
     /// The larger of the last two windows before a pause, and the number of the later one.
     before_pause: (u64, u64),
+    /// The time of the first request after the last pause.
+    resumed_at: MonotonicMs,
 }
 
-impl ServiceRate {
+impl<const WINDOW_MS: u64> ServiceRate<WINDOW_MS> {
     fn rotate(&mut self, now: MonotonicMs) {
         let window = now.0 / WINDOW_MS;
         if window != self.window {
@@ -47,7 +46,15 @@ impl ServiceRate {
     /// Notes that a request was served.
     pub(crate) fn on_served(&mut self, now: MonotonicMs) {
         self.rotate(now);
+        if self.current + self.previous == 0 {
+            self.resumed_at = now;
+        }
         self.current += 1;
+    }
+
+    /// Returns the time since the last pause, milliseconds.
+    pub(crate) fn busy_ms(&self, now: MonotonicMs) -> u64 {
+        now.since(self.resumed_at)
     }
 
     /// Returns the requests served a second. The window before counts for the part of it that is
@@ -58,9 +65,7 @@ impl ServiceRate {
         let weighted = self.current * WINDOW_MS + self.previous * (WINDOW_MS - into);
         weighted * 1_000 / (WINDOW_MS * WINDOW_MS)
     }
-}
 
-impl ServiceRate {
     /// Returns the same, or the speed before a pause if requests have waited for a short time only. A
     /// function that was fast a moment ago is fast now, although nothing has been served yet.
     pub(crate) fn expected_per_second(&mut self, now: MonotonicMs, waited_ms: u64) -> u64 {
@@ -106,6 +111,8 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
+    const WINDOW_MS: u64 = 500;
+
     #[test]
     fn the_number_of_waiting_requests_follows_the_measured_speed() {
         let table = [
@@ -128,7 +135,7 @@ mod tests {
 
     #[test]
     fn after_a_pause_the_speed_before_it_is_expected() {
-        let mut rate = ServiceRate::default();
+        let mut rate = <ServiceRate>::default();
         assert_eq!(rate.expected_per_second(MonotonicMs(10_000), 0), 0);
         for at in 10_000..11_000 {
             rate.on_served(MonotonicMs(at));
@@ -144,7 +151,7 @@ mod tests {
 
     #[test]
     fn old_requests_do_not_count_for_the_measured_speed() {
-        let mut rate = ServiceRate::default();
+        let mut rate = <ServiceRate>::default();
         for _ in 0..100 {
             rate.on_served(MonotonicMs(10_100));
         }
@@ -157,7 +164,7 @@ mod tests {
     proptest! {
         #[test]
         fn a_steady_stream_is_measured_as_what_it_is(every in 1_u64..100, for_ms in 1_000_u64..3_000) {
-            let mut rate = ServiceRate::default();
+            let mut rate = <ServiceRate>::default();
             let mut at = 5_000;
             while at < 5_000 + for_ms {
                 rate.on_served(MonotonicMs(at));

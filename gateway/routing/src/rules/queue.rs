@@ -171,7 +171,7 @@ impl Demand {
 
 /// Longest time in which all waiting invocations must be served to count as served soon,
 /// milliseconds. A cold start takes longer.
-const SOON_MS: u64 = 50;
+pub(crate) const SOON_MS: u64 = 50;
 /// Lowest number of sandboxes that must become free per second to count as served soon. With fewer,
 /// it may be chance that this gateway gets one of them.
 const OFTEN_PER_S: u64 = 200;
@@ -181,6 +181,15 @@ const OFTEN_PER_S: u64 = 200;
 pub(crate) fn is_served_soon(waiting: usize, served_per_second: u64) -> bool {
     let in_time = served_per_second.saturating_mul(SOON_MS) / 1_000;
     served_per_second >= OFTEN_PER_S && u64::try_from(waiting).is_ok_and(|n| n <= in_time)
+}
+
+/// The time that a worker needs to find and report that a burst saturates its CPUs, milliseconds.
+const SATURATION_KNOWN_MS: u64 = 150;
+
+/// Whether a worker's CPUs are saturated, or may be: the version has been at work for only `busy_ms`
+/// since a pause. Without this doubt, each burst would start sandboxes that it cannot use.
+pub(crate) fn may_be_saturated(saturated_cpus: u32, busy_ms: u64) -> bool {
+    saturated_cpus > 0 || busy_ms < SATURATION_KNOWN_MS
 }
 
 /// Invocations of a version that run at a time for each saturated CPU, while the others are served

@@ -24,7 +24,7 @@ use self::row::Row;
 use super::InvokeError;
 use super::worker::Worker;
 use crate::rules::overload::ServiceRate;
-use crate::rules::queue::{Ticket, WaitQueue};
+use crate::rules::queue::{SOON_MS, Ticket, WaitQueue};
 
 pub(crate) use self::row::Free;
 pub(crate) use self::slot::Slot;
@@ -73,6 +73,8 @@ struct State {
     /// The time since which no worker is connected on which the version may run.
     unplaceable: Option<MonotonicMs>,
     served: ServiceRate,
+    /// The invocations that have just ended. They show the speed at the start of a burst.
+    ended: ServiceRate<SOON_MS>,
     /// The time since which the queue has not been empty.
     queued_at: Option<MonotonicMs>,
     /// The time of the last new lookup of the function.
@@ -160,6 +162,7 @@ impl VersionQueue {
                 saturated: None,
                 unplaceable: None,
                 served: ServiceRate::default(),
+                ended: ServiceRate::default(),
                 queued_at: None,
                 refreshed: None,
                 streams: 0,
@@ -259,6 +262,17 @@ impl VersionQueue {
         row.on_free(free);
         row.busy = row.busy.saturating_sub(1);
         state.serve(self, now);
+    }
+
+    /// Does the same for an invocation that ran.
+    pub(crate) fn on_answered(
+        self: &Arc<Self>,
+        worker: &Arc<Worker>,
+        free: Free,
+        now: MonotonicMs,
+    ) {
+        self.state().ended.on_served(now);
+        self.on_ended(worker, free, now);
     }
 
     /// Notes that the worker has no sandbox of the version any more. Invocations sent there before

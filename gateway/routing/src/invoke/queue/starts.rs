@@ -11,7 +11,7 @@ use hearth_core::versions::Pools;
 use super::super::worker::Worker;
 use super::{Need, Plan, Row, START_ASK_TTL_MS, StartRefusal, State};
 use crate::rules::placement::{Room, place, stalled};
-use crate::rules::queue::{Demand, is_served_soon};
+use crate::rules::queue::{Demand, is_served_soon, may_be_saturated};
 
 /// The time after which a version's invocations are refused if no worker of its capacity provider
 /// is connected, in milliseconds. A worker that restarts is back by then.
@@ -116,7 +116,10 @@ impl State {
         if !self.serves_soon(now) {
             return Vec::new();
         }
-        let is_saturated = |row: &&Row| row.busy > 0 && row.worker.tables.saturated_cpus() > 0;
+        let busy_ms = self.served.busy_ms(now);
+        let is_saturated = |row: &&Row| {
+            row.busy > 0 && may_be_saturated(row.worker.tables.saturated_cpus(), busy_ms)
+        };
         let rows = || self.rows.values().filter(is_saturated);
         let permits = rows().map(|row| row.worker.tables.permits_free(&self.terms.pools));
         if permits.fold(0, u32::saturating_add) < wanted {
@@ -128,10 +131,8 @@ impl State {
     /// Whether the busy sandboxes serve all waiting invocations soon.
     pub(super) fn serves_soon(&mut self, now: MonotonicMs) -> bool {
         let waited_ms = self.queued_at.map_or(0, |at| now.since(at));
-        is_served_soon(
-            self.tickets.len(),
-            self.served.expected_per_second(now, waited_ms),
-        )
+        let expected = self.served.expected_per_second(now, waited_ms);
+        is_served_soon(self.tickets.len(), expected.max(self.ended.per_second(now)))
     }
 
     fn demand(&self, stalled: &[NodeId]) -> Demand {

@@ -349,7 +349,10 @@ fn saturated_cpus_get_no_more_sandboxes_for_invocations_that_are_served_soon() {
     };
     let a = saturated(false);
     let (queue, _waiting) = busy(&a);
-    assert_eq!(starts(&queue, &[a], NOW), [(1, 8)], "all that it begins");
+    let workers = [a];
+    assert_eq!(starts(&queue, &workers, NOW.plus(149)), [], "not known yet");
+    let known = starts(&queue, &workers, NOW.plus(150));
+    assert_eq!(known, [(1, 8)], "all that it begins");
 
     let a = saturated(true);
     let (queue, _waiting) = busy(&a);
@@ -388,4 +391,26 @@ fn a_free_sandbox_on_saturated_cpus_waits_while_others_serve_the_queue() {
     queue.on_report(&a, free(4, 601), [0, 8], NOW);
     assert_eq!(queue.waiting(), 15);
     waiting.clear();
+}
+
+#[test]
+fn the_speed_of_a_burst_is_known_as_soon_as_invocations_end() {
+    let starts = |ended: u64| {
+        let (queue, a) = (queue(), worker(1, 99, 8_192));
+        a.tables.set_saturated_cpus(2);
+        for sent in 0..ended {
+            queue.on_report(&a, free(1, sent), [0, 7], NOW);
+            match queue.acquire(&terms(), false, LATER, NOW, [0, 0]) {
+                Acquired::Slot(slot) => slot.used(),
+                other => panic!("{other:?}"),
+            }
+            queue.on_answered(&a, free(1, sent + 1), NOW);
+        }
+        queue.on_report(&a, free(0, ended), [0, 8], NOW);
+        let _waiting: Vec<_> = (0..20).map(|_| wait(&queue)).collect();
+        let workers = [a];
+        queue.plan(&workers, &workers, NOW).unwrap().starts.len()
+    };
+    assert_eq!(starts(19), 1, "more wait than have ended in 50 ms");
+    assert_eq!(starts(20), 0);
 }
