@@ -175,7 +175,7 @@ impl Term {
                     }
                 },
                 Some(event) = events.recv(), if is_idle => self.on_event(event),
-                _ = fast.tick() => self.on_fast_tick(),
+                _ = fast.tick(), if self.has_fast_work() => self.on_fast_tick(),
                 _ = reconcile.tick() => self.reconcile(),
                 _ = permit.tick() => {
                     self.on_permit_tick();
@@ -274,6 +274,14 @@ impl Term {
                 Err(error) => tracing::warn!(what, %error, "the leader's proposal failed"),
             },
         }
+    }
+
+    /// Whether a fast tick has anything to do. An idle leader is not woken for it.
+    fn has_fast_work(&self) -> bool {
+        !self.needs.is_empty()
+            || !self.confirmation.renewals.is_empty()
+            || self.next_tick.is_move_wanted
+            || self.next_tick.are_limits_unsure
     }
 
     fn on_fast_tick(&mut self) {

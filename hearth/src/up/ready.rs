@@ -27,8 +27,10 @@ const FIRST_READY: Duration = Duration::from_secs(120);
 /// The longest wait for all nodes of a known cluster. After it the cluster continues without the
 /// nodes that are not ready.
 const ALL_READY: Duration = Duration::from_secs(30);
-/// The time between two checks of the nodes. A check is cheap: one loopback request per node.
+/// The time between two checks of the nodes. A check is one loopback request per node.
 const ASK_EVERY: Duration = Duration::from_millis(100);
+/// The number of checks that are left out while all nodes are ready and no process has ended.
+const QUIET_TURNS: u32 = 9;
 /// The longest wait for a node's answer about its readiness.
 const ASK_DEADLINE: Duration = Duration::from_secs(1);
 
@@ -94,7 +96,12 @@ impl Announcement<'_> {
             is_failing: false,
         };
         loop {
-            tokio::time::sleep(ASK_EVERY).await;
+            for _ in 0..=QUIET_TURNS {
+                tokio::time::sleep(ASK_EVERY).await;
+                if written.seen.ready.contains(&false) || pids.all() != written.seen.pids {
+                    break;
+                }
+            }
             let seen = self.look(pids).await;
             if pids.all() == seen.pids {
                 self.update(&mut written, seen);

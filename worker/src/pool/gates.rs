@@ -13,6 +13,7 @@ use hearth_core::permits::{
 };
 use hearth_core::versions::Pools;
 use hearth_node::clock::SharedClock;
+use tokio::sync::Notify;
 
 use crate::pool::changes::Changes;
 use crate::pool::recent::Named;
@@ -29,6 +30,8 @@ pub(crate) struct Gates {
     gates: RwLock<HashMap<PoolKey, Arc<Gate>>>,
     /// The floor for [`PoolGate::new`].
     floor: AtomicU64,
+    /// Notifies of each grant of provisioned concurrency.
+    pub(crate) provisioned_granted: Notify,
     changes: Arc<Changes>,
 }
 
@@ -129,6 +132,7 @@ impl Gates {
             view,
             gates: RwLock::default(),
             floor: AtomicU64::new(0),
+            provisioned_granted: Notify::new(),
             changes,
         }
     }
@@ -234,6 +238,9 @@ impl Gates {
         let taken = rules.on_grant(grant, view, self.now());
         if taken {
             gate.touch(&rules);
+        }
+        if taken && grant.pool.provisioned.is_some() {
+            self.provisioned_granted.notify_one();
         }
         taken
     }

@@ -84,13 +84,15 @@ impl Keeping {
 }
 
 impl Engine {
-    /// Adjusts the number of kept sandboxes to the grants.
-    pub(crate) fn tend_provisioned(self: &Arc<Self>) {
+    /// Adjusts the number of kept sandboxes to the grants. Returns whether there are any grants.
+    pub(crate) fn tend_provisioned(self: &Arc<Self>) -> bool {
+        let grants = self.gates.provisioned();
+        let has_grants = !grants.is_empty();
         if self.condition.draining.load(Ordering::Acquire) {
-            return;
+            return has_grants;
         }
         let mut seen = HashSet::new();
-        for (pool, wanted) in self.gates.provisioned() {
+        for (pool, wanted) in grants {
             if let Some(version_pool) = self.provisioned_pool(&pool) {
                 self.keep(&version_pool, wanted);
                 seen.insert(pool);
@@ -109,6 +111,7 @@ impl Engine {
             version_pool.keep_fewer(u32::MAX);
             false
         });
+        has_grants
     }
 
     fn provisioned_pool(self: &Arc<Self>, pool: &PoolKey) -> Option<Arc<VersionPool>> {

@@ -15,7 +15,7 @@ use crate::{catalog, disk, session};
 /// The time between two checks for idle sandboxes and deleted functions.
 const SWEEP_EVERY: Duration = Duration::from_secs(1);
 
-/// The time between two checks of the sandboxes for provisioned concurrency.
+/// The time between two checks of the sandboxes for provisioned concurrency, if there is any.
 const PROVISION_EVERY: Duration = Duration::from_millis(100);
 
 impl Worker {
@@ -52,9 +52,16 @@ impl Worker {
         let (engine, token) = (Arc::clone(&self.engine), self.streams.clone());
         self.shutdown.spawn("provisioned concurrency", async move {
             loop {
+                let has_some = engine.tend_provisioned();
+                let pause = if has_some {
+                    PROVISION_EVERY
+                } else {
+                    SWEEP_EVERY
+                };
                 tokio::select! {
                     () = token.cancelled() => return,
-                    () = tokio::time::sleep(PROVISION_EVERY) => engine.tend_provisioned(),
+                    () = tokio::time::sleep(pause) => {}
+                    () = engine.gates.provisioned_granted.notified() => {}
                 }
             }
         });
