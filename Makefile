@@ -265,6 +265,7 @@ bench-compare: runtimes old
 
 bench-report: runtimes $(if $(BASE),old)
 	scripts/setup wrk nginx-light $(if $(shell command -v npm),,npm)
+	target/release/hearth runtime install nodejs22.x --runtimes-dir $(RUNTIMES)
 	scripts/build-examples
 	@command -v go >/dev/null || { echo "bench-report: install Go 1.26 or newer, which builds vegeta and Knative's queue-proxy" >&2; exit 1; }
 	GOBIN=$(CURDIR)/target/peers go install github.com/tsenart/vegeta/v12@v12.13.0

@@ -30,6 +30,7 @@ pub(crate) struct Nodes {
     /// The process id and the address of each controller, by node id.
     pub(crate) controllers: BTreeMap<u64, (u32, String)>,
     pub(crate) fleet_pid: u32,
+    fleet_disks: Option<tempfile::TempDir>,
     pub(crate) gateway_pid: u32,
     /// The addresses of the gateway's API and of its metrics. They have no meaning before the
     /// gateway starts.
@@ -69,6 +70,7 @@ impl Nodes {
             children: Vec::new(),
             controllers: BTreeMap::new(),
             fleet_pid: 0,
+            fleet_disks: None,
             gateway_pid: 0,
             gateway_addrs: [ports[0]; 2],
             ready: ready(ports[0]),
@@ -115,8 +117,10 @@ impl Nodes {
 
     /// Starts the simulated workers.
     pub(crate) fn start_fleet(&mut self, dir: &Path, workers: u64) -> anyhow::Result<()> {
+        // Real workers have a disk each. On one disk, their checks alone are 2,000 syncs a second.
+        let disks = tempfile::tempdir_in("/dev/shm").context("making a directory in memory")?;
         let fleet = Fleet {
-            dir: dir.join("fleet"),
+            dir: self.fleet_disks.insert(disks).path().to_owned(),
             workers,
             cluster_id: CLUSTER_ID.to_owned(),
             controllers: self.addresses(),

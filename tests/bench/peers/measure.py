@@ -26,11 +26,14 @@ def text(size):
     return b'"' + b"a" * (size - 2) + b'"'
 
 
+def answer(request):
+    with urllib.request.urlopen(urllib.request.Request(request.url, request.body, request.headers), timeout=60) as opened:
+        return opened.read()
+
+
 def check(server, body=SMALL):
     """Fails unless the function answers with its input."""
-    request = server.request(body)
-    with urllib.request.urlopen(urllib.request.Request(request.url, body, request.headers), timeout=60) as answer:
-        got = json.load(answer)
+    got = json.loads(answer(server.request(body)))
     # The Rust example has its input in the member `event`.
     assert json.loads(body) in (got, isinstance(got, dict) and got.get("event")), f"{server.name} does not answer with its input"
 
@@ -64,6 +67,15 @@ def large(all):
     for server in all:
         check(server, body)
     return by_turns("6 MB", {server: one(server, 2, body) for server in all}, 2)
+
+
+def streamed(all):
+    """The results by server and number of connections."""
+    for server in all:
+        # Lambda's event stream adds a head to each part.
+        assert len(answer(server.stream(SMALL))) >= servers.STREAMED_BYTES, f"{server.name} does not stream its whole answer"
+    case = lambda server, count: (server, lambda: [server.stream(SMALL)], count)
+    return by_turns("streamed answers", {(server, count): case(server, count) for count in CONNECTIONS[:2] for server in all})
 
 
 def throttled(echo, clusters):

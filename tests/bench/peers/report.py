@@ -49,6 +49,15 @@ def closed(all, warm):
     return table(head, map(row, all))
 
 
+def streamed(all, found):
+    def row(server):
+        each = lambda show: " / ".join(show(found[server, count]) for count in CONNECTIONS[:2])
+        return [title(server), each(lambda one: f"{one['rate'] * (1 - one['refused']):,.0f}"), each(lambda one: f"{one['p50'] / 1e3:.1f}"),
+                each(lambda one: f"{one['p99'] / 1e3:.1f}"), each(lambda one: f"{one['refused']:.0%}")]
+
+    return table(["server", "MiB a second", "p50, ms", "p99, ms", "failed"], map(row, all))
+
+
 def opened(all, found):
     at = lambda points, share: f"{next(ms for percentile, ms in points if percentile >= share):.1f}"
     rows = lambda name: [[title(server), *(at(found[name, server][1], share) for share in (0.5, 0.9, 0.99, 1)), f"{found[name, server][0]:.1%}"]

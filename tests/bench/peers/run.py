@@ -52,13 +52,18 @@ def main(options):
             all = [echo, proxy, *(server for both in builds.values() for server in both), *peers]
             found = {"warm": measure.warm(all)}
             shown = [echo, proxy, *builds["Hearth"], *peers]
-            open_loops = measure.open_loops(shown) if options.peers or options.write else None
+            open_loops, streamed = None, ""
+            if options.peers or options.write:
+                open_loops = measure.open_loops(shown)
+                streamers = [servers.function(cluster, label, "streamer", "Node.js") for label, cluster in clusters.items()]
+                streamers += [server for server in peers if server.stream]
+                streamed = report.streamed(streamers, measure.streamed(streamers))
         found["large"] = measure.large([proxy, *(rust for rust, _ in builds.values())])
         found["throttled"] = measure.throttled(echo, clusters)
         found["density"] = measure.density(clusters)
     found["idle"] = {label: measure.idle(executable) for label, executable in executables.items()}
     parts = {"run": run, "goals": report.goals(builds, echo, proxy, found), "closed": report.closed(all, found["warm"]),
-             "open": report.opened(shown, open_loops) if open_loops else ""}
+             "open": report.opened(shown, open_loops) if open_loops else "", "streamed": streamed}
     if not options.write:
         print("\n\n".join(parts.values()))
         return

@@ -21,6 +21,15 @@ from harness import BOOTSTRAP, ROOT, Cluster, create, free_port, until
 from load import TOOLS, Request, family
 
 HANDLER = {"app.py": "def handler(event, context):\n    return event\n"}
+# Each streamed answer has 16 parts of 64 KiB.
+STREAMED_BYTES = 1 << 20
+STREAMER = {"app.mjs": """
+const part = Buffer.alloc(65536);
+export const handler = awslambda.streamifyResponse(async (event, stream) => {
+  for (let i = 0; i < 16; i++) if (!stream.write(part)) await new Promise((go) => stream.once("drain", go));
+  stream.end();
+});
+"""}
 # Knative's template for Python functions is an ASGI application under hypercorn.
 ASGI = """
 import json
@@ -31,6 +40,11 @@ async def app(scope, receive, send):
     while more:
         part = await receive()
         body, more = body + part.get("body", b""), part.get("more_body")
+    if scope["path"] == "/stream":
+        await send({"type": "http.response.start", "status": 200, "headers": []})
+        for left in reversed(range(16)):
+            await send({"type": "http.response.body", "body": bytes(65536), "more_body": left > 0})
+        return
     body = json.dumps(json.loads(body)).encode()
     await send({"type": "http.response.start", "status": 200, "headers": [(b"content-length", b"%d" % len(body))]})
     await send({"type": "http.response.body", "body": body})
@@ -38,9 +52,16 @@ async def app(scope, receive, send):
 WORKERD = """
 using Workerd = import "/workerd/workerd.capnp";
 const config :Workerd.Config = (
-  services = [(name = "main", worker = (compatibilityDate = "2026-01-01", modules = [(name = "app", esModule =
-    "export default { async fetch(request) { return Response.json(await request.json()) } }")]))],
+  services = [(name = "main", worker = (compatibilityDate = "2026-01-01", modules = [(name = "app", esModule = embed "app.js")]))],
   sockets = [(name = "http", address = "127.0.0.1:%d", http = (), service = "main")]);
+"""
+WORKER = """
+export default { async fetch(request) {
+  const event = await request.json();
+  if (!request.url.endsWith("/stream")) return Response.json(event);
+  let left = 16;
+  return new Response(new ReadableStream({ pull: (stream) => left-- ? stream.enqueue(new Uint8Array(65536)) : stream.close() }));
+} }
 """
 NGINX = """
 daemon off; pid nginx.pid; error_log stderr; events {}
@@ -68,15 +89,17 @@ class Server:
     roots: list
     # Returns the processes that are not the function. Some servers are one process with their function.
     platform: Callable = list
+    # Makes the request for a streamed answer, if the server has one.
+    stream: Callable = None
 
 
 def plain(address, path="/"):
     return lambda body: Request(path, {"Host": address, "Content-Type": "application/json"}, body)
 
 
-def invocation(endpoint, function, keys=("test", "test")):
+def invocation(endpoint, function, keys=("test", "test"), route="/2015-03-31/functions/{}/invocations"):
     def signed(body):
-        path, host = f"/2015-03-31/functions/{function}/invocations", urllib.parse.urlsplit(endpoint).netloc
+        path, host = route.format(function), urllib.parse.urlsplit(endpoint).netloc
         request = botocore.awsrequest.AWSRequest("POST", endpoint + path, {"Host": host, "Content-Type": "application/json"}, body)
         botocore.auth.SigV4Auth(botocore.credentials.Credentials(*keys), "lambda", "us-east-1").add_auth(request)
         return Request(path, dict(request.headers), body)
@@ -140,12 +163,13 @@ class Servers(contextlib.ExitStack):
                            USER_PORT=inner, REVISION_TIMEOUT_SECONDS=300, SERVING_LOGGING_CONFIG="", SERVING_LOGGING_LEVEL="info",
                            SERVING_POD_IP="127.0.0.1", **names)
         return Server("Knative's queue-proxy alone", "Python", "none here; a pod in a cluster", plain(f"127.0.0.1:{port}"),
-                      [queue.pid, app.pid], lambda: [queue.pid])
+                      [queue.pid, app.pid], lambda: [queue.pid], plain(f"127.0.0.1:{port}", "/stream"))
 
     def workerd(self):
         port = free_port()
-        process = self.start([TOOLS / "node_modules/workerd/bin/workerd", "serve", "app.capnp"], port, {"app.capnp": WORKERD % port})
-        return Server("workerd", "JavaScript", "V8 isolates in one process", plain(f"127.0.0.1:{port}"), [process.pid])
+        process = self.start([TOOLS / "node_modules/workerd/bin/workerd", "serve", "app.capnp"], port, {"app.capnp": WORKERD % port, "app.js": WORKER})
+        return Server("workerd", "JavaScript", "V8 isolates in one process", plain(f"127.0.0.1:{port}"), [process.pid],
+                      stream=plain(f"127.0.0.1:{port}", "/stream"))
 
     def at(self, name, url):
         address = urllib.parse.urlsplit(url)
@@ -153,12 +177,14 @@ class Servers(contextlib.ExitStack):
 
 
 def function(cluster, label, name, language="Rust", memory_mib=ONE_CPU_MIB, client=None):
-    """Deploys a function on a cluster."""
-    code = (HANDLER, "python3.11") if language == "Python" else ({"bootstrap": BOOTSTRAP.read_bytes()}, "provided.al2023")
+    """Deploys a function on a cluster. The function in Node.js is the one that streams."""
+    scripts = {"Python": (HANDLER, "python3.11"), "Node.js": (STREAMER, "nodejs22.x")}
+    code = scripts.get(language) or ({"bootstrap": BOOTSTRAP.read_bytes()}, "provided.al2023")
     create(client or cluster.client(), name, *code, MemorySize=memory_mib, Timeout=30)
     info, platform = cluster.info, [cluster.nodes(role)[0]["pid"] for role in ("gateway", "worker")]
-    request = invocation(info["endpoint"], name, (info["access_key_id"], info["secret_access_key"]))
-    return Server(label, language, "namespaces, cgroups and seccomp for each concurrent invocation", request, [cluster.process.pid], lambda: platform)
+    call = (info["endpoint"], name, (info["access_key_id"], info["secret_access_key"]))
+    return Server(label, language, "namespaces, cgroups and seccomp for each concurrent invocation", invocation(*call), [cluster.process.pid],
+                  lambda: platform, invocation(*call, "/2021-11-15/functions/{}/response-streaming-invocations"))
 
 
 def functions(cluster, label, count):
