@@ -115,23 +115,7 @@ pub(super) const TYPES: &[Type] = &[
         update: |job| Box::pin(event_invoke_config(job)),
         delete: |job| Box::pin(of_function(job, "DeleteFunctionEventInvokeConfig")),
     },
-    row!(
-        "AWS::Lambda::EventSourceMapping",
-        Row {
-            service: "lambda",
-            noun: "EventSourceMapping",
-            id: "UUID",
-            answer: "UUID",
-            path: &[]
-        },
-        [
-            "EventSourceArn",
-            "StartingPosition",
-            "StartingPositionTimestamp",
-            "SelfManagedEventSource"
-        ],
-        ["Id", "EventSourceMappingArn"]
-    ),
+    super::mappings::TYPE,
     row!(
         "AWS::Lambda::CodeSigningConfig",
         Row {

@@ -22,6 +22,7 @@ mod keys;
 mod lambda;
 mod layers;
 mod logs;
+mod mappings;
 mod patches;
 mod pipes;
 mod queues;
