@@ -27,6 +27,16 @@ pub fn on_receive(seen: &mut Seen, messages: &[(Place, String)], (asked_ms, at_m
     }
 }
 
+/// Notes that a consumer deletes a message. If its sender still waits, the gateway may append the
+/// message again with the same id. A queue delivers at least once, so that copy is a new message.
+pub fn on_delete(seen: &mut Seen, (place, id): &(Place, String)) {
+    let message = seen.queued.entry(*place).or_default();
+    message.is_deleted = true;
+    if !message.is_accepted {
+        message.received.insert(id.clone(), Vec::new());
+    }
+}
+
 /// Whether all accepted messages have been received.
 pub fn are_received(seen: &Seen) -> bool {
     let mut accepted = seen.queued.values().filter(|one| one.is_accepted);
@@ -46,6 +56,24 @@ pub fn check(seen: &mut Seen, at_ms: u64) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_deleted_message_may_come_again_only_while_it_is_being_sent() {
+        for (is_accepted, broken) in [(false, 0), (true, 1)] {
+            let (mut seen, queue, group) = (Seen::default(), "q", "a");
+            let place = Place {
+                queue,
+                group,
+                number: 1,
+            };
+            let messages = [(place, "sent".to_owned())];
+            seen.queued.entry(place).or_default().is_accepted = is_accepted;
+            on_receive(&mut seen, &messages, (0, 100));
+            on_delete(&mut seen, &messages[0]);
+            on_receive(&mut seen, &messages, (200, 300));
+            assert_eq!(seen.broken.violations.len(), broken);
+        }
+    }
 
     #[test]
     fn a_second_holder_is_a_violation_and_a_later_one_is_not() {

@@ -116,18 +116,12 @@ async fn receive(users: Users, queue: &'static str, mut chance: Chance) {
             }
         }
         pause(chance.pause_ms(AGAIN_MS)).await;
-        for (message, place) in messages.iter().zip(places) {
+        for (message, known) in messages.iter().zip(&received) {
             // The later messages of a group wait for this one.
             if chance.percent(LEFT_PERCENT) {
                 break;
             }
-            users
-                .ledger
-                .seen()
-                .queued
-                .entry(place)
-                .or_default()
-                .is_deleted = true;
+            holder::on_delete(&mut users.ledger.seen(), known);
             let body = json!({"QueueUrl": url(queue), "ReceiptHandle": message["ReceiptHandle"]});
             call(&users, &mut chance, "DeleteMessage", &body).await;
         }
