@@ -33,6 +33,8 @@ const FOLLOW_TIMEOUT: Duration = Duration::from_secs(30);
 const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
 /// Interval at which an addition checks whether the new controller votes.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
+/// The number of looks after which the list of members surely has a committed addition.
+const LAGGING_LOOKS: u32 = 60;
 
 /// Timeout of the leader's answer to a forwarded question.
 const ASK_TIMEOUT: Duration = Duration::from_secs(5);
@@ -163,8 +165,9 @@ impl AdminService {
 
     /// Waits until an added controller votes. The leader makes it a voter even if no request waits.
     async fn votes(&self, id: u64, addr: &str) -> Result<(), Status> {
-        // The list of members that is known here may lag behind the addition.
-        let mut was_member = false;
+        // The list of members that is known here may lag behind the addition, but not for long. A
+        // quick removal may come before the first look.
+        let (mut was_member, mut looks) = (false, 0);
         let voting = async {
             loop {
                 let members = self.consensus.members();
@@ -182,7 +185,8 @@ impl AdminService {
                         "controller {id} was removed meanwhile"
                     )));
                 }
-                was_member = is_member;
+                looks += 1;
+                was_member = is_member || looks >= LAGGING_LOOKS;
                 tokio::time::sleep(LOOK_EVERY).await;
             }
         };
