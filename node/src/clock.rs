@@ -6,7 +6,7 @@
 use std::fmt::Debug;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use nix::time::{ClockId, clock_gettime};
 
@@ -29,6 +29,13 @@ pub trait Clock: Debug + Send + Sync + 'static {
 
 /// A clock that the parts of a node share.
 pub type SharedClock = Arc<dyn Clock>;
+
+/// Sleeps until the monotonic time is the next multiple of the period. Periodic tasks that wait so
+/// are woken together. On an idle machine, a wake-up costs more than the work of most such tasks.
+pub async fn next_multiple(clock: &SharedClock, period_ms: u64) {
+    let past_ms = clock.monotonic_ms() % period_ms.max(1);
+    tokio::time::sleep(Duration::from_millis(period_ms - past_ms)).await;
+}
 
 /// The machine's clocks.
 #[derive(Debug, Clone, Copy, Default)]

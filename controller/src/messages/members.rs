@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use hearth_core::ids::NodeId;
+use hearth_node::clock::{SharedClock, next_multiple};
 use tokio_util::sync::CancellationToken;
 
 use super::log::MessageLog;
@@ -14,8 +15,8 @@ use crate::machine::ReplicatedState;
 use crate::raft::{Consensus, Members, Progress};
 use crate::state::command::Role;
 
-/// Pause between two checks of a group, also after a step that failed.
-const EVERY: Duration = Duration::from_millis(250);
+/// The period of the checks of a group, milliseconds. A step that failed is repeated by the next one.
+const EVERY_MS: u64 = 250;
 
 /// Pause between two checks of a change that is waited for.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
@@ -92,13 +93,14 @@ pub(crate) async fn run(
     metadata: Consensus<ReplicatedState>,
     number: usize,
     group: Consensus<MessageMachine>,
+    clock: SharedClock,
     stop: CancellationToken,
 ) {
     let mut unsteady = 0;
     loop {
         tokio::select! {
             () = stop.cancelled() => return,
-            () = tokio::time::sleep(EVERY) => {}
+            () = next_multiple(&clock, EVERY_MS) => {}
         }
         let wanted = metadata.members();
         if group.members().voters.is_empty() && metadata.leadership().is_leader {

@@ -27,6 +27,7 @@ use super::service::PeerService;
 use super::snapshot::{Kept, Snapshots};
 use super::state_machine::StateMachine;
 use super::store::{LogStore, Owner};
+use super::timers;
 use super::types::TypeConfig;
 use super::watcher::{self, Leadership, Watched};
 use crate::rules::election;
@@ -181,7 +182,8 @@ impl<M: Machine> Consensus<M> {
         if voters > 1 {
             inner.measurements.began_anew();
         }
-        inner.tasks.spawn(govern_elections(Arc::clone(&inner)));
+        let timers = timers::run(Arc::clone(&inner), options.clock);
+        inner.tasks.spawn(timers);
         Ok(Self { inner })
     }
 
@@ -424,16 +426,6 @@ async fn watch_level<M: Machine>(inner: Arc<Inner<M>>) {
             () = tokio::time::sleep(pause) => {}
         }
     }
-}
-
-/// Delays this node's votes if it lately missed heartbeats of a healthy leader. openraft alone
-/// would wait for a shorter time.
-async fn govern_elections<M: Machine>(inner: Arc<Inner<M>>) {
-    let may_elect = |may| inner.raft.runtime_config().elect(may);
-    inner
-        .measurements
-        .govern(may_elect, inner.stop.clone())
-        .await;
 }
 
 /// The opened log, state machine and snapshots of a node.

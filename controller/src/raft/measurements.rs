@@ -8,7 +8,6 @@ use std::time::Duration;
 use hearth_core::ids::MonotonicMs;
 use hearth_node::clock::SharedClock;
 use tokio::sync::Notify;
-use tokio_util::sync::CancellationToken;
 
 use super::types::Vote;
 use crate::rules::election::{self, Measured, Worst};
@@ -122,21 +121,15 @@ impl Measurements {
         Duration::from_millis(left.max(state.hold_until.since(now)))
     }
 
-    /// Calls `may_elect` at every change, until `stop`.
-    pub(super) async fn govern(&self, may_elect: impl Fn(bool), stop: CancellationToken) {
+    /// Calls `may_elect` at every change. Never returns.
+    pub(super) async fn govern(&self, may_elect: impl Fn(bool)) {
         loop {
             let left = self.left();
             may_elect(left.is_zero());
-            let wait = async {
-                if left.is_zero() {
-                    self.heard.notified().await;
-                } else {
-                    tokio::time::sleep(left).await;
-                }
-            };
-            tokio::select! {
-                () = stop.cancelled() => return,
-                () = wait => {}
+            if left.is_zero() {
+                self.heard.notified().await;
+            } else {
+                tokio::time::sleep(left).await;
             }
         }
     }

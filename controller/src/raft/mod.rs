@@ -42,6 +42,7 @@ mod snapshot_file;
 mod state_machine;
 pub mod storage;
 mod store;
+mod timers;
 mod types;
 mod watcher;
 

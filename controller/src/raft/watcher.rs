@@ -58,11 +58,6 @@ pub(super) async fn watch_metrics<M: Machine>(inner: Arc<Inner<M>>, watched: Wat
                 "the leadership changed"
             );
         }
-        // The first entry of a term waits for a disk. Until the followers know the elected leader,
-        // one of them may ask for votes itself.
-        if changed && leadership.is_leader && inner.raft.trigger().heartbeat().await.is_err() {
-            tracing::debug!("raft stopped before the first heartbeat of its term");
-        }
         if leadership.is_leader && now.membership_config.membership().get_joint_config().len() > 1 {
             inner.finish_joint_membership();
         }

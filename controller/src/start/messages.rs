@@ -101,7 +101,8 @@ impl Parts {
         let (log, stop) = (&self.messages, self.shutdown.token());
         for (number, group) in log.groups.iter().enumerate() {
             let (metadata, group) = (self.consensus.clone(), group.consensus.clone());
-            let following = members::run(metadata, number, group, stop.clone());
+            let clock = self.seams.clock.clone();
+            let following = members::run(metadata, number, group, clock, stop.clone());
             self.shutdown.spawn("members of a message group", following);
         }
         let keep = self.options.messages.keep();
