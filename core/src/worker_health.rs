@@ -92,6 +92,16 @@ const OUTLIER_MIN_MS: u64 = 50;
 /// The factor by which a slow worker lags more than the median of the others.
 const OUTLIER_FACTOR: u64 = 5;
 
+/// The number of recently measured workers from which on their usual delay is known. A few slow
+/// workers cannot set it then.
+const USUAL_WORKERS_MIN: usize = 8;
+
+/// The time for which the delay of an acknowledgement counts as recent, milliseconds.
+const RECENT_MS: u64 = 1_000;
+
+/// The largest lag that the usual delay can excuse, milliseconds.
+const EXCUSED_MAX_MS: u64 = 1_000;
+
 /// The time that an ejected worker must be well before it is probed, milliseconds. The time doubles
 /// with every relapse.
 const REST_MS: u64 = 250;
@@ -144,6 +154,8 @@ pub struct Answers {
     taken: u64,
     /// Whether acknowledgements came since the last heartbeat.
     is_sampled: bool,
+    /// The time of the last acknowledgement, and its delay in milliseconds.
+    last_delay: Option<(MonotonicMs, u64)>,
 }
 
 impl Answers {
@@ -157,6 +169,7 @@ impl Answers {
             lateness: 0,
             taken: 0,
             is_sampled: false,
+            last_delay: None,
         }
     }
 
@@ -194,6 +207,13 @@ impl Answers {
     pub fn on_taken(&mut self, after_ms: u64) {
         self.taken = average(self.taken, after_ms, 8);
         self.is_sampled = true;
+        self.last_delay = Some((self.heard_at, after_ms));
+    }
+
+    /// Returns the delay of the last acknowledgement in milliseconds, if that is recent.
+    pub fn recent_delay_ms(&self, now: MonotonicMs) -> Option<u64> {
+        let (at, delay_ms) = self.last_delay?;
+        (now.since(at) < RECENT_MS).then_some(delay_ms)
     }
 
     /// Notes the time from sending an invocation to its answer, without an acknowledgement before.
@@ -269,6 +289,8 @@ pub struct Case {
     pub record: Record,
     /// See [`Answers::lag_ms`].
     pub lag_ms: u64,
+    /// See [`Answers::recent_delay_ms`].
+    pub recent_delay_ms: Option<u64>,
 }
 
 /// Judges all connected workers of a gateway. At most half of them are ejected, those with the
@@ -277,9 +299,10 @@ pub struct Case {
 pub fn judge(cases: &mut [Case], now: MonotonicMs) {
     cases.sort_by_key(|case| (std::cmp::Reverse(case.lag_ms), case.worker));
     let lags: Vec<u64> = cases.iter().map(|case| case.lag_ms).collect();
+    let excused_ms = excused_ms(cases);
     let mut spared = cases.len() / 2;
     for (index, case) in cases.iter_mut().enumerate() {
-        let is_slow = is_slow(&lags, index);
+        let is_slow = case.lag_ms >= excused_ms && is_slow(&lags, index);
         case.record.note(is_slow, now);
         let wants_out = match case.record.health {
             WorkerHealth::Healthy | WorkerHealth::Probing => is_slow,
@@ -292,6 +315,20 @@ pub fn judge(cases: &mut [Case], now: MonotonicMs) {
             case.record.admit(wants_out, now);
         }
     }
+}
+
+/// Returns the lag below which no worker is slow, because the workers at work are all that late. The
+/// gateway or the network is overloaded then. Idle workers have no lag, so each worker would look slow
+/// beside them as soon as it gets an invocation. Its ejection would move permits and start sandboxes,
+/// which adds to the load.
+fn excused_ms(cases: &[Case]) -> u64 {
+    let mut delays: Vec<u64> = cases.iter().filter_map(|c| c.recent_delay_ms).collect();
+    if delays.len() < USUAL_WORKERS_MIN {
+        return 0;
+    }
+    delays.sort_unstable();
+    let usual_ms = delays[(delays.len() - 1) / 2];
+    usual_ms.saturating_mul(OUTLIER_FACTOR).min(EXCUSED_MAX_MS)
 }
 
 /// Whether a worker is slow. `lags` are sorted, the largest first.

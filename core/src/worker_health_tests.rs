@@ -11,6 +11,7 @@ fn cases(lags: &[u64]) -> Vec<Case> {
             worker: NodeId(id),
             record: Record::default(),
             lag_ms: *lag_ms,
+            recent_delay_ms: None,
         })
         .collect()
 }
@@ -48,6 +49,39 @@ fn table_of_judgements() {
     for (name, lags, wanted) in table {
         assert_eq!(ejected(lags), wanted, "{name}");
     }
+}
+
+#[test]
+fn workers_at_work_are_not_slow_only_because_most_others_are_idle() {
+    let ejected_of_100 = |at_work: &[(usize, u64)]| {
+        let mut all = cases(&[0; 100]);
+        let lags = at_work.iter().flat_map(|(count, lag)| vec![*lag; *count]);
+        for (case, lag_ms) in all.iter_mut().zip(lags) {
+            (case.lag_ms, case.recent_delay_ms) = (lag_ms, Some(lag_ms));
+        }
+        judge(&mut all, MonotonicMs(0));
+        let is_ejected = |case: &&Case| case.record.health == WorkerHealth::Ejected;
+        all.iter().filter(is_ejected).count()
+    };
+    assert_eq!(ejected_of_100(&[(20, 90)]), 0, "all are late alike");
+    assert_eq!(ejected_of_100(&[(20, 90), (2, 450)]), 2, "two lag far more");
+    assert_eq!(ejected_of_100(&[(12, 1), (8, 90)]), 8, "most are quick");
+    assert_eq!(ejected_of_100(&[(7, 90)]), 7, "too few to be the rule");
+    assert_eq!(
+        ejected_of_100(&[(20, 600), (1, 1_000)]),
+        1,
+        "one is stopped"
+    );
+}
+
+#[test]
+fn the_delay_of_an_acknowledgement_counts_for_a_second() {
+    let mut answers = Answers::new(MonotonicMs(0));
+    assert_eq!(answers.recent_delay_ms(MonotonicMs(0)), None);
+    answers.on_heard(MonotonicMs(500));
+    answers.on_answered(90, 20);
+    assert_eq!(answers.recent_delay_ms(MonotonicMs(1_499)), Some(70));
+    assert_eq!(answers.recent_delay_ms(MonotonicMs(1_500)), None);
 }
 
 /// Two workers that are judged every 50 ms. The second has a given lag.

@@ -54,6 +54,7 @@ impl Invoker {
                 worker: worker.id,
                 record: records.get(&worker.id).copied().unwrap_or_default(),
                 lag_ms: worker.lag_ms(now),
+                recent_delay_ms: worker.answers().recent_delay_ms(now),
             })
             .collect();
         judge(&mut cases, now);
