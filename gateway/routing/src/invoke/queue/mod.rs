@@ -257,11 +257,7 @@ impl VersionQueue {
     /// Notes that an invocation ended or was refused on the worker, and how many sandboxes are free
     /// there now.
     pub(crate) fn on_ended(self: &Arc<Self>, worker: &Arc<Worker>, free: Free, now: MonotonicMs) {
-        let mut state = self.state();
-        let row = state.row(worker);
-        row.on_free(free);
-        row.busy = row.busy.saturating_sub(1);
-        state.serve(self, now);
+        self.state().on_ended(self, worker, free, now);
     }
 
     /// Does the same for an invocation that ran.
@@ -271,8 +267,9 @@ impl VersionQueue {
         free: Free,
         now: MonotonicMs,
     ) {
-        self.state().ended.on_served(now);
-        self.on_ended(worker, free, now);
+        let mut state = self.state();
+        state.ended.on_served(now);
+        state.on_ended(self, worker, free, now);
     }
 
     /// Notes that the worker has no sandbox of the version any more. Invocations sent there before

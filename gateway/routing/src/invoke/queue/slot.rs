@@ -8,7 +8,7 @@ use hearth_core::ids::{MonotonicMs, NodeId};
 use super::super::STALE_AFTER_MS;
 use super::super::holders::at;
 use super::super::worker::Worker;
-use super::{Row, State, VersionQueue};
+use super::{Free, Row, State, VersionQueue};
 use crate::rules::choice::{Candidate, pick_warm};
 use crate::rules::queue::may_run_more;
 
@@ -61,6 +61,20 @@ impl Picked {
 }
 
 impl State {
+    /// Frees the sandbox of an invocation that has ended, and serves the waiting ones.
+    pub(super) fn on_ended(
+        &mut self,
+        queue: &Arc<VersionQueue>,
+        worker: &Arc<Worker>,
+        free: Free,
+        now: MonotonicMs,
+    ) {
+        let row = self.row(worker);
+        row.on_free(free);
+        row.busy = row.busy.saturating_sub(1);
+        self.serve(queue, now);
+    }
+
     /// Promises the best free sandbox among the candidates. With `sure`, only a sandbox with a
     /// permit in the tables is taken.
     pub(super) fn take(
