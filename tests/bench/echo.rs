@@ -6,7 +6,7 @@ use std::io::Write as _;
 
 use anyhow::Context as _;
 use bytes::Bytes;
-use http_body_util::{BodyExt as _, Full};
+use http_body_util::{BodyExt as _, Collected, Full};
 use hyper::body::Incoming;
 use hyper::{Request, Response};
 use hyper_util::rt::TokioIo;
@@ -14,33 +14,43 @@ use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::net::TcpListener;
 use tokio::process::{Child, Command};
 
-async fn answer(request: Request<Incoming>) -> Result<Response<Full<Bytes>>, Infallible> {
-    let body = request
-        .into_body()
-        .collect()
-        .await
-        .map(http_body_util::Collected::to_bytes)
-        .unwrap_or_default();
-    Ok(Response::new(Full::new(body)))
+/// Reads the whole body of a request.
+pub(crate) async fn body(request: Request<Incoming>) -> Bytes {
+    let collected = request.into_body().collect().await;
+    collected.map(Collected::to_bytes).unwrap_or_default()
 }
 
-/// Serves until it is killed, and prints its address on standard output.
-pub(crate) async fn serve() -> anyhow::Result<()> {
+/// Listens on a free port, and prints the address on standard output.
+pub(crate) async fn announce() -> anyhow::Result<TcpListener> {
     let listener = TcpListener::bind("127.0.0.1:0")
         .await
         .context("listening")?;
     println!("{}", listener.local_addr().context("reading the address")?);
     std::io::stdout().flush().context("writing the address")?;
+    Ok(listener)
+}
+
+/// Serves HTTP/1.1 until an accept fails.
+pub(crate) async fn serve_http<F>(
+    listener: TcpListener,
+    answer: impl Fn(Request<Incoming>) -> F + Clone + Send + 'static,
+) -> anyhow::Result<()>
+where
+    F: Future<Output = Result<Response<Full<Bytes>>, Infallible>> + Send + 'static,
+{
     loop {
         let (stream, _) = listener.accept().await.context("accepting")?;
         let _ = stream.set_nodelay(true);
-        tokio::spawn(async move {
-            let service = hyper::service::service_fn(answer);
-            let _ = hyper::server::conn::http1::Builder::new()
-                .serve_connection(TokioIo::new(stream), service)
-                .await;
-        });
+        let service = hyper::service::service_fn(answer.clone());
+        let http = hyper::server::conn::http1::Builder::new();
+        tokio::spawn(http.serve_connection(TokioIo::new(stream), service));
     }
+}
+
+/// Serves until it is killed, and prints its address on standard output.
+pub(crate) async fn serve() -> anyhow::Result<()> {
+    let answer = |request| async { Ok(Response::new(Full::new(body(request).await))) };
+    serve_http(announce().await?, answer).await
 }
 
 /// Starts the echo server as a process of its own. Returns the process and its address.

@@ -19,6 +19,7 @@ mod cpu;
 mod echo;
 mod events;
 mod fake_runtime;
+mod floor;
 mod functions;
 mod load;
 mod many;
@@ -44,6 +45,12 @@ fn main() -> anyhow::Result<()> {
         .context("starting tokio")?;
     match arguments.next().as_deref() {
         Some("echo") => runtime.block_on(echo::serve()),
+        Some("floor-gateway") => {
+            runtime.block_on(floor::gateway(&arguments.next().unwrap_or_default()))
+        }
+        Some("floor-worker") => {
+            runtime.block_on(floor::worker(&arguments.next().unwrap_or_default()))
+        }
         Some("overload") => runtime.block_on(overload::bench()),
         Some("cold") => {
             let only: Vec<String> = arguments.collect();

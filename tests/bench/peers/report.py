@@ -11,29 +11,36 @@ def title(server):
     return f"{server.name}, {server.language}"
 
 
-def goals(builds, echo, proxy, found):
+def goals(builds, echo, proxy, floor, found):
     """The table of the goals. `builds` has the Rust and the Python function of each build, by its label."""
     warm, large, throttled, density, idle = (found[name] for name in ("warm", "large", "throttled", "density", "idle"))
     cpu = lambda server: [warm[server, count]["platform"] / warm[echo, count]["platform"] for count in CONNECTIONS]
-    # Each goal has its text, the function that gives its values, its limits, and whether more is better.
+    # The columns of a goal: the floor, which has only the Rust function, and each build.
+    rust = [floor, *(rust for rust, _ in builds.values())]
+    python = [None, *(python for _, python in builds.values())]
+    labels = [None, *builds]
+    # Each goal has its text, its columns, the function that gives the values of a column, its limits, and whether more is better.
     all = [
-        ("CPU time of gateway and worker / echo; Rust; 1, 8 and 64 connections", lambda label, rust, python: cpu(rust), [8, 8, 8], False),
-        ("the same; Python", lambda label, rust, python: cpu(python), [10, 10, 12], False),
-        ("requests a second / echo; Rust; 64 connections", lambda label, rust, python: [warm[rust, 64]["rate"] / warm[echo, 64]["rate"]], [0.11], True),
-        ("requests a second at 64 / at 8 connections; Python", lambda label, rust, python: [warm[python, 64]["rate"] / warm[python, 8]["rate"]], [1], True),
-        ("p50 / echo; Rust; 1 connection", lambda label, rust, python: [warm[rust, 1]["p50"] / warm[echo, 1]["p50"]], [3.5], False),
-        (f"CPU time with {FUNCTIONS:,} functions (Zipf 1.1) / with one",
-         lambda label, *_: [density[label, FUNCTIONS]["platform"] / density[label, 1]["platform"]], [1.2], False),
-        ("6 MB each way: requests a second / nginx", lambda label, rust, python: [large[rust]["rate"] / large[proxy]["rate"]], [0.5], True),
-        ("CPU time of a throttled request / echo", lambda label, *_: [throttled[label]["platform"] / throttled[echo.name]["platform"]], [3], False),
-        (f"% of a core; 3 controllers, 2 workers and 2 gateways with {FUNCTIONS:,} idle functions", lambda label, *_: [idle[label] * 100], [1], False),
+        ("CPU time of gateway and worker / echo; Rust; 1, 8 and 64 connections", rust, cpu, [8, 8, 8], False),
+        ("the same; Python", python, cpu, [10, 10, 12], False),
+        ("requests a second / echo; Rust; 64 connections", rust, lambda one: [warm[one, 64]["rate"] / warm[echo, 64]["rate"]], [0.11], True),
+        ("requests a second at 64 / at 8 connections; Python", python, lambda one: [warm[one, 64]["rate"] / warm[one, 8]["rate"]], [1], True),
+        ("p50 / echo; Rust; 1 connection", rust, lambda one: [warm[one, 1]["p50"] / warm[echo, 1]["p50"]], [3.5], False),
+        (f"CPU time with {FUNCTIONS:,} functions (Zipf 1.1) / with one", labels,
+         lambda label: [density[label, FUNCTIONS]["platform"] / density[label, 1]["platform"]], [1.2], False),
+        ("6 MB each way: requests a second / nginx", rust, lambda one: [large[one]["rate"] / large[proxy]["rate"]], [0.5], True),
+        ("CPU time of a throttled request / echo", labels,
+         lambda label: [throttled[label]["platform"] / throttled[echo.name]["platform"]], [3], False),
+        (f"% of a core; 3 controllers, 2 workers and 2 gateways with {FUNCTIONS:,} idle functions", labels,
+         lambda label: [idle[label] * 100], [1], False),
     ]
     rows, numbers = [], lambda values: ", ".join(f"{value:.3g}" for value in values)
-    for text, values, limits, is_rising in all:
-        each = [values(label, *functions) for label, functions in builds.items()]
-        missed = [value for value, limit in zip(each[-1], limits) if (value < limit if is_rising else value > limit)]
-        rows.append([text, *map(numbers, each), numbers(limits), "missed" if missed else "reached"])
-    return table(["what", *builds, "goal", ""], rows)
+    for text, columns, values, limits, is_rising in all:
+        each = [values(column) if column else [] for column in columns]
+        is_missed = lambda values: any(value < limit if is_rising else value > limit for value, limit in zip(values, limits))
+        verdict = "reached" if not is_missed(each[-1]) else "missed, also by the floor" if is_missed(each[0]) else "missed"
+        rows.append([text, *map(numbers, each), numbers(limits), verdict])
+    return table(["what", floor.name, *builds, "goal", ""], rows)
 
 
 def closed(all, warm):

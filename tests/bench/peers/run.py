@@ -42,14 +42,14 @@ def main(options):
     run = machine()
     executables = {**dict([options.base.split("=", 1)] if options.base else []), "Hearth": ROOT / "target/release/hearth"}
     with servers.Servers() as started:
-        echo, proxy = started.echo(), started.proxy()
+        echo, proxy, floor = started.echo(), started.proxy(), started.floor()
         clusters = {label: started.cluster(executable) for label, executable in executables.items()}
         builds = {label: [servers.function(cluster, label, language, language) for language in ("Rust", "Python")]
                   for label, cluster in clusters.items()}
         with servers.Servers() as others:
             peers = [others.ministack(), others.knative(), others.workerd()] if options.peers else []
             peers += [others.at(*url.split("=", 1)) for url in options.url]
-            all = [echo, proxy, *(server for both in builds.values() for server in both), *peers]
+            all = [echo, proxy, floor, *(server for both in builds.values() for server in both), *peers]
             found = {"warm": measure.warm(all)}
             shown = [echo, proxy, *builds["Hearth"], *peers]
             open_loops, streamed = None, ""
@@ -58,11 +58,11 @@ def main(options):
                 streamers = [servers.function(cluster, label, "streamer", "Node.js") for label, cluster in clusters.items()]
                 streamers += [server for server in peers if server.stream]
                 streamed = report.streamed(streamers, measure.streamed(streamers))
-        found["large"] = measure.large([proxy, *(rust for rust, _ in builds.values())])
+        found["large"] = measure.large([proxy, floor, *(rust for rust, _ in builds.values())])
         found["throttled"] = measure.throttled(echo, clusters)
         found["density"] = measure.density(clusters)
     found["idle"] = {label: measure.idle(executable) for label, executable in executables.items()}
-    parts = {"run": run, "goals": report.goals(builds, echo, proxy, found), "closed": report.closed(all, found["warm"]),
+    parts = {"run": run, "goals": report.goals(builds, echo, proxy, floor, found), "closed": report.closed(all, found["warm"]),
              "open": report.opened(shown, open_loops) if open_loops else "", "streamed": streamed}
     if not options.write:
         print("\n\n".join(parts.values()))

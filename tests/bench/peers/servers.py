@@ -125,10 +125,20 @@ class Servers(contextlib.ExitStack):
             until(lambda: socket.create_connection(("127.0.0.1", port), 1).close() is None, f"{command[0]} listens")
         return process
 
+    def bench(self, *arguments):
+        """Starts a server of the program `bench`. Returns its process id and its address."""
+        process = self.start([ROOT / "target/release/bench", *arguments], stdout=subprocess.PIPE)
+        return process.pid, process.stdout.readline().decode().strip()
+
     def echo(self):
-        process = self.start([ROOT / "target/release/bench", "echo"], stdout=subprocess.PIPE)
-        address = process.stdout.readline().decode().strip()
-        return Server("hyper echo", "Rust", "none: the reference", plain(address), [process.pid], lambda: [process.pid])
+        pid, address = self.bench("echo")
+        return Server("hyper echo", "Rust", "none: the reference", plain(address), [pid], lambda: [pid])
+
+    def floor(self):
+        """A gateway and a worker that only pass bytes to the Rust function and back (tests/bench/floor.rs)."""
+        worker, link = self.bench("floor-worker", BOOTSTRAP)
+        gateway, address = self.bench("floor-gateway", link)
+        return Server("floor", "Rust", "none: plain processes", plain(address), [gateway, worker], lambda: [gateway, worker])
 
     def proxy(self):
         echo, port = self.echo(), free_port()
