@@ -1,5 +1,4 @@
-//! The decisions when to write, and to close and to delete segments. They are pure: times and sizes
-//! are arguments.
+//! The decisions to close and to delete segments. They are pure: times and sizes are arguments.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, BinaryHeap};
@@ -8,19 +7,6 @@ use hearth_core::ids::UnixMs;
 use hearth_core::logs::RetentionDays;
 
 use crate::options::StoreOptions;
-
-/// The shortest and the longest time in which events collect before they are written, milliseconds.
-const GATHER_MS: (u64, u64) = (50, 500);
-/// The time to collect events for each group of the last write, milliseconds. The write of a group
-/// and of its usage takes about a fiftieth of it.
-const GATHER_EACH_MS: u64 = 2;
-
-/// Returns the time in which events collect, after a write to this number of groups. Each group has
-/// its own file, so a write costs as much for one line as for many.
-pub(crate) fn gather_ms(groups: usize) -> u64 {
-    let wanted = (groups as u64).saturating_mul(GATHER_EACH_MS);
-    wanted.clamp(GATHER_MS.0, GATHER_MS.1)
-}
 
 /// The facts about a segment that decisions need.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -143,12 +129,6 @@ mod tests {
     use super::*;
 
     const DAY_MS: u64 = 86_400_000;
-
-    #[test]
-    fn many_groups_are_written_less_often_but_twice_a_second() {
-        let times = [0, 25, 100, 250, usize::MAX].map(gather_ms);
-        assert_eq!(times, [50, 50, 200, 500, 500]);
-    }
 
     fn group(bytes: &[u64]) -> GroupFacts {
         let segment = |(seq, bytes): (u64, &u64)| SegmentFacts {

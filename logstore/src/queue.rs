@@ -13,13 +13,15 @@ use hearth_core::logs::StreamName;
 use tokio::sync::Notify;
 
 use crate::event::{GroupKey, NewEvent};
-use crate::plan;
 use crate::share::Waiting;
 
 /// The bytes that an event needs in the queue in addition to its message, by estimate.
 const EVENT_OVERHEAD_BYTES: usize = 64;
 /// The bytes that a batch needs in addition to its events, by estimate: names and queue entry.
 const BATCH_OVERHEAD_BYTES: usize = 256;
+/// The time in which events collect before they are written. The writer does not wait so long if a
+/// caller waits for the events or if there are many.
+const GATHER: Duration = Duration::from_millis(50);
 /// The most streams for which dropped events are counted separately. Drops of further streams are
 /// only in the store's total.
 const LOST_STREAMS_MAX: usize = 1_024;
@@ -63,8 +65,6 @@ struct State {
     taken: Taken,
     waiting: Waiting,
     dropped: u64,
-    /// The number of groups in the events that were taken last.
-    groups: usize,
 }
 
 /// The queue of events that wait to be written.
@@ -211,7 +211,6 @@ impl Queue {
         }
         // The room for batches that are still being copied stays reserved.
         let mut state = self.state();
-        state.groups = costs.len();
         for (group, cost) in costs {
             state.waiting.subtract(group, cost);
         }
@@ -235,13 +234,9 @@ impl Queue {
     /// returns early if a caller needs the events or if the time is over. A write for each event
     /// would cost as much as the invocation that printed it.
     pub(crate) async fn wait(&self, at_most: Duration) {
-        let appended = tokio::time::timeout(at_most, self.wake.notified()).await;
-        // When the time is over, written events wait for their sync.
-        let has_time = appended.is_ok() && !at_most.is_zero();
-        let groups = if has_time { self.state().groups } else { 0 };
-        let gather = Duration::from_millis(plan::gather_ms(groups));
         // The result does not matter: the writer checks the queue in any case.
-        let _ = tokio::time::timeout(gather, self.hurry.notified()).await;
+        let _ = tokio::time::timeout(at_most, self.wake.notified()).await;
+        let _ = tokio::time::timeout(GATHER, self.hurry.notified()).await;
     }
 
     /// Returns the bytes that wait, and the number of events that were dropped since the start.
@@ -304,30 +299,6 @@ mod tests {
         assert_eq!(append(&queue, "s", &["f"]).accepted, 1);
         assert!(queue.take().lost.is_empty());
         assert_eq!(append(&queue, "s", &[]), Appended::default());
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn events_of_many_groups_collect_for_longer_unless_a_sync_or_a_reader_waits() {
-        let (queue, ms) = (Queue::new(1 << 30), Duration::from_millis);
-        let event = NewEvent {
-            timestamp_ms: 1,
-            message: b"a",
-        };
-        for number in 0..100 {
-            let group = number.to_string().parse().unwrap();
-            let key = GroupKey { group, ..key() };
-            queue.append(key, &"s".parse().unwrap(), std::slice::from_ref(&event));
-        }
-        queue.take();
-        let waits = async |at_most, within| {
-            append(&queue, "s", &["b"]);
-            let waited = tokio::time::timeout(ms(within), queue.wait(ms(at_most)));
-            waited.await.is_err()
-        };
-        assert!(waits(1_000, 190).await && !waits(1_000, 210).await);
-        assert!(!waits(0, 60).await);
-        queue.hurry();
-        assert!(!waits(1_000, 5).await);
     }
 
     #[test]
