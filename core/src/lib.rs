@@ -1,6 +1,7 @@
 //! The types and decisions of Hearth. The code here is pure: it has no IO, no async, no clock and
 //! no randomness. Time and random numbers are arguments. Other crates carry out the decisions.
 
+pub mod arn;
 pub mod attached;
 pub mod behind;
 pub mod control;
@@ -33,4 +34,5 @@ pub mod versions;
 pub mod vpc;
 pub mod worker_health;
 
+pub use arn::Arn;
 pub use error::{Error, ErrorCode, Result};

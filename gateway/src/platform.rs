@@ -8,6 +8,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use hearth_aws_protocol::model::Operation;
 use hearth_aws_protocol::{ApiError, codes};
+use hearth_core::Arn;
 use hearth_core::control::{ControlReply, ControlRequest};
 use hearth_core::error::{Error, ErrorCode, Result};
 use hearth_core::ids::AccountId;
@@ -17,7 +18,7 @@ use hearth_kit::authority::{self, AccessRequest};
 use hearth_kit::messages::Messages;
 use hearth_kit::{
     Asked, Call, Context, Failure, Invocation as Invoking, Invoked, Judge, Members, Mirror, Parts,
-    Permissions, Platform, Question, Signer, Streamed,
+    Permissions, Platform, Question, Signer, Streamed, Tags,
 };
 use hearth_lambda::invoke::{Invocation, Invoking as Inviting, Trace, prepare, run};
 
@@ -90,16 +91,17 @@ impl Inviting for ForResource<'_> {
     }
     fn is_let(&self, question: &Question<'_>) -> bool {
         let account = self.0.account.as_str();
+        let source = [
+            ("aws:sourceaccount", account),
+            ("aws:sourcearn", self.0.source_arn),
+        ];
         let request = Request {
             callers: &[self.0.service],
             action: question.action,
             resource: question.resource,
-            context: &[
-                ("aws:sourceaccount", account),
-                ("aws:sourcearn", self.0.source_arn),
-            ],
+            context: &[&source, question.context].concat(),
         };
-        let is_own = question.resource.split(':').nth(4) == Some(account);
+        let is_own = Arn::parts(question.resource).account == account;
         is_own
             && question
                 .policy
@@ -269,8 +271,39 @@ impl Platform for App {
         let record = self.iam.role(account, role_arn);
         record.is_some_and(|record| {
             let trust = record.trust.as_ref();
-            trust.is_some_and(|trust| trust.trusts_service(service, role_arn))
+            trust.is_some_and(|trust| trust.trusts_service(service, role_arn, None))
         })
+    }
+
+    fn assume_role(
+        &self,
+        account: &AccountId,
+        role_arn: &str,
+        service: &str,
+        source_arn: &str,
+    ) -> Option<(Caller, Permissions)> {
+        let record = self.iam.role(account, role_arn)?;
+        let trust = record.trust.as_ref()?;
+        trust
+            .trusts_service(service, role_arn, Some(source_arn))
+            .then(|| {
+                let caller = Caller::service_as(account, &record.entity);
+                let permissions = self.permissions(&caller);
+                (caller, permissions)
+            })
+    }
+
+    async fn tags(
+        &self,
+        owner: &Context,
+        arn: Arn<'_>,
+    ) -> std::result::Result<Option<Tags>, ApiError> {
+        for service in self.services.each() {
+            if let Some(tags) = service.tags(owner, arn).await? {
+                return Ok(Some(tags));
+            }
+        }
+        Ok(None)
     }
 
     async fn invoke(&self, invocation: Invoking<'_>, payload: Bytes) -> Result<Invoked> {
@@ -320,6 +353,7 @@ impl Platform for App {
         service: &str,
         request: http::Request<Bytes>,
     ) -> std::result::Result<http::Response<Bytes>, Failure> {
+        cx.check_identity()?;
         calls::send(self, cx, service, request).await
     }
 

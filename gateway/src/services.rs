@@ -102,7 +102,6 @@ impl Services {
         all.map(|model| model.name)
     }
 
-    #[cfg(test)]
     pub(crate) fn each(&self) -> impl Iterator<Item = &Arc<Service>> {
         self.all.iter()
     }
@@ -242,8 +241,11 @@ pub(crate) fn begin(app: &Arc<App>, shutdown: &Shutdown) {
     spawn("upkeep of services", keep_up(Arc::clone(app)).boxed());
     spawn("deliveries", deliver(Arc::clone(app)).boxed());
     for (name, work) in app.services.work() {
-        let root = Caller::root(app.auth.root().clone());
-        spawn(name, work(platform::context(app, &root, Asked::default())));
+        let caller = Caller::anonymous(app.auth.root().clone());
+        spawn(
+            name,
+            work(platform::context(app, &caller, Asked::default())),
+        );
     }
 }
 
@@ -261,14 +263,14 @@ pub(crate) fn check_started(app: &App) -> Result<(), ApiError> {
 
 /// Writes the usage of the last requests to a worker.
 pub(crate) async fn end(app: Arc<App>) {
-    let owner = Caller::root(app.auth.root().clone());
+    let owner = Caller::anonymous(app.auth.root().clone());
     let cx = platform::context(&app, &owner, Asked::default());
     hearth_ce::write(&cx).await;
 }
 
 /// Makes the deliveries that services owe.
 async fn deliver(app: Arc<App>) {
-    let owner = Caller::root(app.auth.root().clone());
+    let owner = Caller::anonymous(app.auth.root().clone());
     let cx = platform::context(&app, &owner, Asked::default());
     let find = |name: &str| app.services.of_client(name)?.deliver();
     deliveries::work(&cx, find).await;
@@ -290,7 +292,7 @@ async fn keep_up(app: Arc<App>) {
 }
 
 async fn keep_up_account(app: &Arc<App>, account: AccountId) {
-    let cx = platform::context(app, &Caller::root(account), Asked::default());
+    let cx = platform::context(app, &Caller::anonymous(account), Asked::default());
     for service in &app.services.all {
         let done = tokio::time::timeout(KEEP_UP_MAX, service.keep_up(&cx)).await;
         let (account, service) = (cx.account(), service.model.name);

@@ -31,14 +31,14 @@ pub(crate) fn connect(app: &Arc<App>) {
     app.lambda.events.set_support(Arc::new(support));
 }
 
-/// Returns the context of an account's owner.
+/// Returns an anonymous context for an account.
 fn owner(app: &Arc<App>, account: &AccountId, trace_id: &str) -> Context {
     let asked = Asked {
         id: app.seams.random.uuid(),
         origin: format!("http://{}", app.address()),
         trace_id: trace_id.to_owned(),
     };
-    platform::context(app, &Caller::root(account.clone()), asked)
+    platform::context(app, &Caller::anonymous(account.clone()), asked)
 }
 
 #[async_trait]

@@ -7,6 +7,7 @@ import threading
 
 import pytest
 from harness import Cluster, create, until
+from principals import allow, create_role
 
 APP = """
 import json
@@ -121,6 +122,7 @@ def test_an_api_destination_gets_events_with_its_key(cluster, events, web):
     connection = events.create_connection(Name="c", AuthorizationType="API_KEY", AuthParameters=key)["ConnectionArn"]
     destination = events.create_api_destination(
         Name="d", ConnectionArn=connection, InvocationEndpoint=f"{url}/orders", HttpMethod="POST")["ApiDestinationArn"]
-    rule(events, "web", {"Arn": destination, "InputPath": "$.detail"}, EventPattern=json.dumps({"source": ["web"]}))
+    role = create_role(cluster, "events", allow("events:InvokeApiDestination", destination))
+    rule(events, "web", {"Arn": destination, "RoleArn": role, "InputPath": "$.detail"}, EventPattern=json.dumps({"source": ["web"]}))
     put(events, "web", {"n": 2})
     assert got.get(timeout=20) == ("/orders", "hush", {"n": 2})

@@ -122,7 +122,11 @@ async fn put(
     (account, group, stream): &Place,
     lines: &[Value],
 ) -> Result<(), Failure> {
-    let cx = cx.of_owner(account);
+    let cx = cx.of_owner(account).service_linked(
+        crate::functions::PRINCIPAL,
+        &["logs:CreateLogStream", "logs:PutLogEvents"],
+        "*",
+    );
     let named = json!({ "logGroupName": group, "logStreamName": stream });
     let mut input = named.clone();
     input["logEvents"] = lines.into();

@@ -170,7 +170,7 @@ fn trusting(documents: &Documents, account: &AccountId, arn: &str) -> Option<Iam
         return None;
     };
     let trust = Policy::of_trust(trust).ok()?;
-    (role.arn(account) == arn && trust.trusts_service(LAMBDA_SERVICE, arn)).then_some(role)
+    (role.arn(account) == arn && trust.trusts_service(LAMBDA_SERVICE, arn, None)).then_some(role)
 }
 
 #[cfg(test)]

@@ -4,17 +4,23 @@
 //!
 //! - `grammar` and `distinct`: the rules for accepted documents.
 //! - `condition`: the comparisons of conditions.
+//! - `keys`: the condition keys that AWS sets, and the rule for unknown ones.
+//! - `explain`: the statements behind a decision.
 //! - `pattern`: text with wildcards and variables.
 //! - `decide`: the joint answer of several policies.
 
 mod condition;
 mod decide;
 mod distinct;
+mod explain;
 mod grammar;
+mod keys;
 mod pattern;
 mod permission;
 
 pub use decide::{Decision, Policies, Refusal, Source};
+pub use explain::Cause;
+pub use keys::{KNOWN, RESOURCE_TAGS, needs_resource};
 pub use pattern::is_like;
 pub use permission::Permission;
 
@@ -23,6 +29,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use crate::Arn;
 use crate::error::{Error, ErrorCode, Result};
 use crate::limits::POLICY_MAX_BYTES;
 use condition::Operator;
@@ -297,15 +304,21 @@ impl Policy {
         !matches!(self.said(request), Said::Nothing | Said::Deny)
     }
 
-    /// Whether a service may assume the role that has this trust policy. The service does so for
-    /// its work in the role's own account.
-    pub fn trusts_service(&self, service: &str, role_arn: &str) -> bool {
-        let account = role_arn.split(':').nth(4).unwrap_or_default();
+    /// Whether a service may assume the role that has this trust policy, for a resource of the role's
+    /// own account. `source_arn` names that resource, for services that set `aws:SourceArn`.
+    pub fn trusts_service(&self, service: &str, role_arn: &str, source_arn: Option<&str>) -> bool {
+        let account = Arn::parts(role_arn).account;
+        let mut context = vec![("aws:sourceaccount", account), (KNOWN, "sts:")];
+        context.extend(source_arn.map(|arn| ("aws:sourcearn", arn)));
+        // Firehose's guide has trust policies with this condition.
+        if service == "firehose.amazonaws.com" {
+            context.push(("sts:externalid", account));
+        }
         self.allows(&Request {
             callers: &[service],
             action: "sts:AssumeRole",
             resource: role_arn,
-            context: &[("aws:sourceaccount", account)],
+            context: &context,
         })
     }
 }
@@ -329,6 +342,13 @@ impl Statement {
     /// Returns whether the statement applies, and to which of the caller's principals: the account,
     /// the role or the caller itself.
     fn reach(&self, request: &Request<'_>, has_variables: bool) -> Said {
+        self.reach_assuming(request, has_variables, self.effect == Effect::Deny)
+    }
+
+    /// Does the same as [`Self::reach`]. `if_unknown` is the result of each part of the statement that
+    /// depends on an unknown key or resource.
+    fn reach_assuming(&self, request: &Request<'_>, has_variables: bool, if_unknown: bool) -> Said {
+        let has_unknown = |of: &str| has_variables && request.unknown_variable(of).is_some();
         let reach = match (&self.principal, &self.not_principal) {
             (Some(principal), _) => principal.reach(request.callers),
             // "`NotPrincipal` must be used with `"Effect":"Deny"`."
@@ -344,13 +364,20 @@ impl Statement {
                 Pattern::of_action(action).matches(&request.action.to_ascii_lowercase())
             })
             && is_of(self.resource.as_ref(), self.not_resource.as_ref(), |of| {
+                if has_unknown(of) || request.may_be_about(of) {
+                    return if_unknown == self.resource.is_some();
+                }
                 let pattern = Pattern::new(of, request, has_variables);
                 pattern.is_some_and(|pattern| pattern.matches(request.resource))
             })
             && self.condition.iter().all(|(operator, keys)| {
                 Operator::of(operator).is_some_and(|o| {
-                    keys.iter()
-                        .all(|(key, of)| o.holds(key, of, request, has_variables))
+                    keys.iter().all(|(key, of)| {
+                        match request.is_unknown(key) || of.any(has_unknown) {
+                            true => if_unknown,
+                            false => o.holds(key, of, request, has_variables),
+                        }
+                    })
                 })
             })
             && !(has_variables && self.effect == Effect::Allow && self.excepts_unknown(request));
@@ -412,16 +439,19 @@ impl Principal {
 /// root, stands for all its identities.
 fn aws_reach(named: &str, callers: &[&str]) -> Said {
     let own = callers.first().copied().unwrap_or_default();
-    let account = own.split(':').nth(4).unwrap_or_default();
+    let account = Arn::parts(own).account;
     let root = format!("arn:aws:iam::{account}:root");
     let named = if named == account {
         root.as_str()
     } else {
         named
     };
-    if !own.starts_with("arn:") {
+    // `{"AWS": "*"}` is the same as `"*"`, so it includes services.
+    if named == "*" {
+        Said::Allow
+    } else if !own.starts_with("arn:") {
         Said::Nothing
-    } else if named == "*" || named == own {
+    } else if named == own {
         Said::Allow
     } else if callers.contains(&named) {
         Said::ToRole

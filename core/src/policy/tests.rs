@@ -484,7 +484,7 @@ fn a_service_is_trusted_for_what_it_does_in_the_account_of_the_role() {
         );
         let trust = Policy::of_new_trust(&document(&statement)).unwrap();
         let role = "arn:aws:iam::123456789012:role/r";
-        let trusts = trust.trusts_service("lambda.amazonaws.com", role);
+        let trusts = trust.trusts_service("lambda.amazonaws.com", role, None);
         assert_eq!(trusts, expected, "{account}");
     }
 }

@@ -47,7 +47,7 @@ impl TokenIssuer {
         let (owner, key) = role_named(role).filter(|(owner, _)| owner == whose.0)?;
         let record = directory.find(&owner, &key)?;
         let trust = record.trust.as_ref()?;
-        if record.entity.arn(&owner) != role || !trust.trusts_service(LAMBDA_SERVICE, role) {
+        if record.entity.arn(&owner) != role || !trust.trusts_service(LAMBDA_SERVICE, role, None) {
             return None;
         }
         let parameters = TokenParameters {

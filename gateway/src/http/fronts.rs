@@ -125,7 +125,7 @@ pub(super) async fn handle(
         origin: origin::of(&parts),
         trace_id: invoke::trace(&parts.headers).id.to_owned(),
     };
-    let mut owner = Caller::root(owner);
+    let mut owner = Caller::anonymous(owner);
     owner.source = Some(client.ip);
     let cx = platform::context(app, &owner, asked);
     let opening = sockets::Opening::of(&mut parts);

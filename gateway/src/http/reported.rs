@@ -84,7 +84,7 @@ async fn answer(
         origin: origin::of(parts),
         trace_id: String::new(),
     };
-    let cx = platform::context(app, &Caller::root(app.auth.root().clone()), asked);
+    let cx = platform::context(app, &Caller::anonymous(app.auth.root().clone()), asked);
     let own_key = &app.options.endpoints.s3.access_key_id;
     let reported = hearth_s3events::report(&cx, &sent, own_key).await;
     reported.map_err(|error| match error.code() {

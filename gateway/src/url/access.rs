@@ -45,10 +45,13 @@ pub(crate) fn may_call(
         (UrlAuth::AwsIam, Some(caller)) => ("AWS_IAM", Some(caller)),
         (UrlAuth::AwsIam, None) => return Ok(false),
     };
-    let context = [
-        ("lambda:functionurlauthtype", auth),
-        ("lambda:invokedviafunctionurl", "true"),
-    ];
+    let mut facts = Facts::default();
+    facts.add("lambda:functionurlauthtype", auth);
+    facts.add("lambda:invokedviafunctionurl", "true");
+    facts.add("lambda:functionarn", url.function.arn(rules.region));
+    facts.declare("lambda:eventsourcetoken");
+    facts.add_resource_tags("lambda", url.record.tags());
+    let context = facts.context();
     let may = |action: &str| {
         let resource = url.function.arn(rules.region);
         let Some(caller) = caller else {

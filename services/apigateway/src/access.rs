@@ -4,8 +4,11 @@
 
 use hearth_aws_protocol::model::{Operation, Segment};
 use hearth_aws_protocol::shape::{Location, Shape};
-use hearth_kit::{Checked, Context, Members};
+use hearth_core::Arn;
+use hearth_kit::{Checked, Context, Members, TagsFuture};
 use serde_json::Value;
+
+use crate::documents::{ApiKey, Domain, RestApi, Stage, UsagePlan};
 
 /// Checks that the caller may run an operation.
 pub(crate) fn authorize<'a>(
@@ -45,6 +48,31 @@ fn path(operation: &Operation, members: &Members) -> String {
         }
     }
     path
+}
+
+/// Returns the tags of a resource. The parts of an API inherit its tags, and a stage adds its own.
+pub(crate) fn tags<'a>(cx: &'a Context, arn: Arn<'a>) -> TagsFuture<'a> {
+    Box::pin(async move {
+        let tagged = arn.resource.strip_prefix("/tags/").map(Arn::parts);
+        let path = tagged.unwrap_or(arn).resource.trim_start_matches('/');
+        match *path.split('/').collect::<Vec<_>>() {
+            ["restapis", api, "stages", stage, ..] => {
+                let mut tags = cx.tags::<RestApi>(api).await?.unwrap_or_default();
+                tags.extend(
+                    cx.tags::<Stage>(&format!("{api}/{stage}"))
+                        .await?
+                        .unwrap_or_default(),
+                );
+                Ok(Some(tags))
+            }
+            ["restapis", api, ..] => cx.tags::<RestApi>(api).await,
+            ["apikeys", key] => cx.tags::<ApiKey>(key).await,
+            ["usageplans", plan, ..] => cx.tags::<UsagePlan>(plan).await,
+            // The other version of API Gateway answers for the remaining paths and domains.
+            ["domainnames", name, ..] => Ok(cx.get::<Domain>(name).await?.map(|found| found.tags)),
+            _ => Ok(None),
+        }
+    })
 }
 
 #[cfg(test)]

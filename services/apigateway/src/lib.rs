@@ -52,6 +52,7 @@ static MODEL: LazyLock<Model> = LazyLock::new(|| Model::read(include_str!("../mo
 pub fn service() -> Service {
     let service = Service::new(&MODEL, |_, _, _| Vec::new())
         .authorizing(access::authorize)
+        .tagged(access::tags)
         .validating(validate)
         .serving(front::front())
         .having::<front::Meters>()

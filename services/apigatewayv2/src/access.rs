@@ -3,10 +3,11 @@
 //! <https://docs.aws.amazon.com/service-authorization/latest/reference/list_amazonapigatewaymanagementv2.html>
 
 use hearth_aws_protocol::model::Operation;
-use hearth_kit::{Checked, Context, Members, Scope};
+use hearth_core::Arn;
+use hearth_kit::{Checked, Context, Members, Scope, Tags, TagsFuture};
 use serde_json::{Map, Value};
 
-use crate::documents::{Object, text};
+use crate::documents::{Api, Domain, Object, Stage, text};
 
 pub(crate) fn authorize<'a>(
     cx: &'a Context,
@@ -44,6 +45,35 @@ fn resource(region: &str, uri: &str, members: &Object) -> String {
 /// Returns no ARN: [`authorize`] decides.
 pub(crate) fn resources(_: Scope<'_>, _: &str, _: &Map<String, Value>) -> Vec<String> {
     Vec::new()
+}
+
+/// Returns the tags of a resource. The parts of an API inherit its tags, and a stage adds its own.
+pub(crate) fn tags<'a>(cx: &'a Context, arn: Arn<'a>) -> TagsFuture<'a> {
+    Box::pin(async move {
+        // The handlers of tags read only the path of the ARN.
+        let tagged = arn
+            .resource
+            .strip_prefix("/tags/")
+            .and_then(|arn| arn.split_once("::/"));
+        let path = tagged
+            .map_or(arn.resource, |(_, path)| path)
+            .trim_start_matches('/');
+        match *path.split('/').collect::<Vec<_>>() {
+            ["apis", api, "stages", stage, ..] => {
+                let mut tags = cx.tags::<Api>(api).await?.unwrap_or_default();
+                tags.extend(
+                    cx.tags::<Stage>(&format!("{api}/{stage}"))
+                        .await?
+                        .unwrap_or_default(),
+                );
+                Ok(Some(tags))
+            }
+            ["apis", api, ..] => cx.tags::<Api>(api).await,
+            ["domainnames", name, ..] => cx.tags::<Domain>(name).await,
+            [_] => Ok(Some(Tags::new())),
+            _ => Ok(None),
+        }
+    })
 }
 
 #[cfg(test)]

@@ -38,6 +38,7 @@ static MODEL: LazyLock<Model> = LazyLock::new(|| Model::read(include_str!("../mo
 pub fn service() -> Service {
     let service = Service::new(&MODEL, access::resources)
         .authorizing(access::authorize)
+        .tagged(access::tags)
         .watching::<documents::Api>()
         .watching::<documents::Stage>()
         .watching::<documents::Deployment>()

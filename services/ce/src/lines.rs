@@ -83,7 +83,13 @@ async fn add_tags(cx: &Context, lines: &mut [Line]) -> Result<(), Error> {
     let mut found: BTreeMap<String, Tags> = BTreeMap::new();
     for part in functions.chunks(AT_ONCE) {
         let asked = part.iter();
-        let asked = asked.map(|(account, arn)| tags_of(cx.of_owner(account), arn.clone()));
+        let asked = asked.map(|(account, arn)| {
+            let cx = cx.of_owner(account);
+            tags_of(
+                cx.service_linked("ce.amazonaws.com", &["lambda:ListTags"], "*"),
+                arn.clone(),
+            )
+        });
         for tags in join_all(asked).await {
             // Without its tags, a function would be missing in a filtered bill.
             let (arn, tags) = tags.map_err(|failure| {

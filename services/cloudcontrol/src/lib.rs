@@ -32,11 +32,6 @@ static MODEL: LazyLock<Model> = LazyLock::new(|| Model::read(include_str!("../mo
 /// Returns the service with its operations and their handlers.
 pub fn service() -> Service {
     Service::new(&MODEL, |_, _, _| Vec::new())
-        // The actions belong to CloudFormation in policies.
-        .authorizing(|cx, operation, _| {
-            let action = format!("cloudformation:{}", operation.name);
-            Box::pin(async move { cx.permissions.check(&action, "*") })
-        })
         .on(cancel_resource_request)
         .on(create_resource)
         .on(delete_resource)

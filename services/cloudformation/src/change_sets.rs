@@ -174,7 +174,7 @@ fn target(
 }
 
 /// Returns a change set by its name or ARN, with its stack.
-async fn named(
+pub(crate) async fn named(
     cx: &Context,
     stack: Option<&str>,
     name: &str,

@@ -267,7 +267,7 @@ pub(crate) async fn describe_stack_resources(
 }
 
 /// Returns the stack that has a physical resource.
-async fn owner_of(cx: &Context, id: &str) -> Result<Stack, Error> {
+pub(crate) async fn owner_of(cx: &Context, id: &str) -> Result<Stack, Error> {
     let mut owners = Vec::new();
     cx.each("", |found: Found<Resource>| {
         if physical(&found.value).as_deref() == Some(id) {

@@ -11,6 +11,7 @@
 //! - `requests`: changes of single resources, for the Cloud Control API.
 //! - `stacks`, `change_sets`, `describe`, `events`, `exports`, `templates`: the handlers.
 
+mod access;
 mod change_sets;
 mod cidr;
 mod definition;
@@ -53,8 +54,7 @@ mod yaml;
 use std::sync::LazyLock;
 
 use hearth_aws_protocol::model::Model;
-use hearth_kit::{Error, Scope, Service};
-use serde_json::{Map, Value};
+use hearth_kit::{Error, Service};
 
 use crate::documents::Stack;
 use crate::model::codes;
@@ -64,7 +64,10 @@ static MODEL: LazyLock<Model> = LazyLock::new(|| Model::read(include_str!("../mo
 
 /// Returns the service with its operations and their handlers.
 pub fn service() -> Service {
-    Service::new(&MODEL, resources)
+    Service::new(&MODEL, |_, _, _| Vec::new())
+        .authorizing(access::authorize)
+        .with_keys(access::KEYS)
+        .tagged(access::tags)
         .watching::<Stack>()
         .working(work::work)
         .every_few_minutes(|cx| Box::pin(requests::forget(cx)))
@@ -103,14 +106,4 @@ pub fn resource_types() -> impl Iterator<Item = &'static str> {
 /// Returns the refusal of a request or of a template.
 fn invalid(text: impl Into<String>) -> Error {
     Error::new(codes::VALIDATION, text)
-}
-
-/// Returns the ARN of the stack that a request names. The unique part of an id is not known yet.
-fn resources(scope: Scope<'_>, _: &str, members: &Map<String, Value>) -> Vec<String> {
-    let name = members.get("StackName").and_then(Value::as_str);
-    let arn = |name: &str| match name.starts_with("arn:") {
-        true => name.to_owned(),
-        false => scope.arn("cloudformation", &format!("stack/{name}/*")),
-    };
-    name.map(arn).into_iter().collect()
 }

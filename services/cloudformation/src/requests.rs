@@ -17,7 +17,6 @@ use crate::text::Text;
 use crate::types::Types;
 use crate::types::reading::{self, readable};
 pub use crate::types::schema::Schema;
-use crate::work::nothing;
 
 /// The beginning of the stacks' names. Names of resources without one begin with it too.
 const PREFIX: &str = "cloudcontrol";
@@ -84,16 +83,16 @@ impl From<Error> for Refusal {
 /// Returns the context of a role, or that of the caller.
 ///
 /// # Errors
-/// The caller may not pass the role, or the role does not trust CloudFormation.
+/// The role does not trust CloudFormation.
 pub fn acting(cx: &Context, role: Option<&String>) -> Result<Context, Error> {
     check_role(cx, role)?;
-    let mut acting = cx.clone();
-    if let Some(role) = role {
-        let found = cx.platform.identity(cx.account(), role);
-        let none = || (cx.caller.clone(), nothing(role));
-        (acting.caller, acting.permissions) = found.unwrap_or_else(none);
+    match role {
+        Some(role) => {
+            let assumed = cx.assume_role(role, crate::access::PRINCIPAL, "");
+            assumed.map_err(|failure| Error::access_denied(failure.message))
+        }
+        None => Ok(cx.via("cloudformation")),
     }
-    Ok(acting)
 }
 
 /// Whether Hearth has a type, and whether its resources can be read. Only those can be changed without

@@ -28,7 +28,7 @@ pub(crate) async fn translate(
     parameters: &Map<String, Value>,
 ) -> Result<Value, Error> {
     // The function belongs to the platform, so that callers need no permission for it.
-    let cx = &cx.of_owner(cx.account());
+    let cx = &cx.resume_as(None);
     let policies: Map<String, Value> = aws_policies()
         .map(|(arn, policy)| (policy.name, arn.into()))
         .collect();

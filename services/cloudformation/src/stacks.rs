@@ -57,7 +57,7 @@ pub(crate) fn new_id(cx: &Context, name: &str) -> String {
     cx.arn("cloudformation", &format!("stack/{name}/{}", cx.uuid()))
 }
 
-/// Checks that the caller may let CloudFormation use a role. Without a role, the operation has the
+/// Checks that CloudFormation can use a role. Without a role, the operation has the
 /// permissions of the caller, also after the caller's session has ended.
 pub(crate) fn check_role(cx: &Context, role: Option<&String>) -> Result<(), Error> {
     let Some(role) = role else {
@@ -74,10 +74,9 @@ pub(crate) fn check_role(cx: &Context, role: Option<&String>) -> Result<(), Erro
         }
         return Ok(());
     };
-    cx.permissions.check("iam:PassRole", role)?;
     if cx
         .platform
-        .is_trusted(cx.account(), role, "cloudformation.amazonaws.com")
+        .is_trusted(cx.account(), role, crate::access::PRINCIPAL)
     {
         return Ok(());
     }

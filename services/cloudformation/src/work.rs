@@ -12,8 +12,9 @@ use futures::StreamExt as _;
 use futures::future::{Either, select};
 use futures::stream::FuturesUnordered;
 use hearth_core::ids::AccountId;
-use hearth_kit::{Caller, Context, Error, Found, Identity, Permissions, Question, Working};
+use hearth_kit::{Context, Error, Found, Working};
 
+use crate::access::PRINCIPAL;
 use crate::documents::{ChangeSet, Definition, Event, Kind, Output, Resource, Stack};
 use crate::functions::{Unresolved, resolve, text};
 use crate::record::cut;
@@ -226,38 +227,19 @@ async fn phases(
 
 /// Returns the context of the role or the caller that the operation is carried out for.
 fn identity(owner: &Context, stack: &Stack) -> Context {
-    let arn = stack
-        .settings
-        .role_arn
-        .as_ref()
-        .or_else(|| stack.operation.as_ref().map(|operation| &operation.caller));
-    let arn = arn.map_or("", String::as_str);
-    let mut cx = owner.clone();
-    if !arn.is_empty() {
-        let found = owner.platform.identity(owner.account(), arn);
-        let found = found.unwrap_or_else(|| (deleted_identity(owner.account(), arn), nothing(arn)));
-        (cx.caller, cx.permissions) = found;
-    }
+    let anonymous = || owner.of_owner(owner.account());
+    let mut cx = match (&stack.settings.role_arn, &stack.operation) {
+        (Some(role), _) => owner
+            .assume_role(role, PRINCIPAL, &stack.id)
+            .unwrap_or_else(|_| anonymous()),
+        (None, Some(operation)) => {
+            let caller = Some(operation.caller.as_str()).filter(|arn| !arn.is_empty());
+            owner.resume_as(caller).via("cloudformation")
+        }
+        (None, None) => anonymous(),
+    };
     cx.asked.origin.clone_from(&stack.settings.origin);
     cx
-}
-
-/// Returns the caller for an identity that was deleted during the operation.
-fn deleted_identity(account: &AccountId, arn: &str) -> Caller {
-    Caller {
-        identity: Identity::User {
-            name: arn.rsplit('/').next().unwrap_or_default().to_owned(),
-            path: "/".to_owned(),
-            id: String::new(),
-        },
-        ..Caller::root(account.clone())
-    }
-}
-
-/// Returns permissions that allow nothing.
-pub(crate) fn nothing(arn: &str) -> Permissions {
-    let text = format!("{arn} does not exist any more.");
-    Permissions::decided_by(move |_: &Question<'_>| Err(Error::access_denied(text.as_str())))
 }
 
 async fn resources(cx: &Context, stack: &Stack) -> Result<BTreeMap<String, Resource>, Error> {

@@ -38,8 +38,8 @@ mod times;
 use std::sync::LazyLock;
 
 use hearth_aws_protocol::Timestamp;
-use hearth_aws_protocol::model::{Model, Operation};
-use hearth_kit::{Checked, Context, Error, Members, Scope, Service};
+use hearth_aws_protocol::model::Model;
+use hearth_kit::{Error, Scope, Service};
 use serde_json::{Map, Value};
 
 use crate::model::codes;
@@ -53,7 +53,16 @@ static MODEL: LazyLock<Model> = LazyLock::new(|| Model::read(include_str!("../mo
 /// `Counters`, and `LogReaders` if it has workers.
 pub fn service() -> Service {
     Service::new(&MODEL, resources)
-        .authorizing(authorize)
+        .with_keys(&[
+            ("cloudwatch:alarmactions", "AlarmActions"),
+            ("cloudwatch:alarmactions", "InsufficientDataActions"),
+            ("cloudwatch:alarmactions", "OKActions"),
+            ("cloudwatch:namespace", "Namespace"),
+        ])
+        .tagged(|cx, arn| match arn.typed() {
+            ("dashboard", name) => Box::pin(cx.tags::<documents::Dashboard>(name)),
+            (_, name) => Box::pin(cx.tags::<documents::Alarm>(name)),
+        })
         .on(alarms::delete_alarms)
         .on(alarms::disable_alarm_actions)
         .on(alarms::enable_alarm_actions)
@@ -88,36 +97,6 @@ pub fn service() -> Service {
         .lacking("it draws no graphs", &["GetMetricWidgetImage"])
 }
 
-/// Checks the permission for a request. Policies call the service `cloudwatch`, and signatures call
-/// it `monitoring`.
-fn authorize<'a>(
-    cx: &'a Context,
-    operation: &'static Operation,
-    members: &'a Members,
-) -> Checked<'a> {
-    Box::pin(async move {
-        if cx.caller.is_root() {
-            return Ok(());
-        }
-        let mut actions = vec![format!("cloudwatch:{}", operation.name)];
-        // "To be able to associate tags with the alarm when you create the alarm, you must have the
-        // cloudwatch:TagResource permission."
-        let tags = members.named.get("Tags").and_then(Value::as_array);
-        if tags.is_some_and(|tags| !tags.is_empty()) {
-            actions.push("cloudwatch:TagResource".to_owned());
-        }
-        let mut arns = resources(cx.scope(), operation.name, &members.named);
-        if arns.is_empty() {
-            arns.push("*".to_owned());
-        }
-        for arn in &arns {
-            let mut actions = actions.iter();
-            actions.try_for_each(|action| cx.permissions.check(action, arn))?;
-        }
-        Ok(())
-    })
-}
-
 /// Returns the ARNs that policies are asked about. Metrics have none.
 fn resources(scope: Scope<'_>, operation: &str, members: &Map<String, Value>) -> Vec<String> {
     let text = |member: &str| members.get(member).and_then(Value::as_str);
@@ -142,10 +121,9 @@ fn resources(scope: Scope<'_>, operation: &str, members: &Map<String, Value>) ->
     match text("AlarmName") {
         // "you must be signed on with the cloudwatch:PutCompositeAlarm permission that is scoped
         // to *".
-        Some(_) if operation == "PutCompositeAlarm" => Vec::new(),
+        Some(name) if operation == "PutCompositeAlarm" => vec![alarm(name), "*".to_owned()],
         Some(name) => vec![alarm(name)],
-        // A list of all alarms needs the permission for all.
-        None if operation == "DescribeAlarms" => Vec::new(),
+        // A list without names needs the permission for all alarms.
         None => texts("AlarmNames").iter().map(|name| alarm(name)).collect(),
     }
 }

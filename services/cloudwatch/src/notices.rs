@@ -4,9 +4,10 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use hearth_core::Arn;
 use hearth_core::store::Body;
 use hearth_kit::deliveries::{Attempt, Delivering, Delivery, Outcome};
-use hearth_kit::{Context, Error, Failure};
+use hearth_kit::{Context, Error, Failure, Target, TargetMessage};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -170,27 +171,19 @@ async fn put_event(cx: &Context, change: &Change) -> Result<(), Failure> {
 
 /// Runs an action, and notes its end in the history.
 async fn act(cx: &Context, action: &str, change: &Change, number: u32) -> Outcome {
-    let service = action.split(':').nth(2).unwrap_or_default();
+    let (service, target) = (Arn::parts(action).service, Target::new(action));
+    let alarm = arn(cx, &change.name);
     let done = match service {
         "sns" => {
-            // The default policy of a topic allows it to alarms of the same account.
-            let (subject, message) = messages::notification(cx, change);
-            let input = json!({
-                "TopicArn": action,
-                "Subject": subject,
-                "Message": message.to_string(),
-            });
-            cx.call("sns", "Publish", input).await.map(drop)
+            let (subject, body) = messages::notification(cx, change);
+            let body = body.to_string();
+            let message = TargetMessage::new(&body).with("Subject", subject);
+            target.send_as(cx, PRINCIPAL, &alarm, message).await
         }
         "lambda" => {
-            let service = cx.of_service(LAMBDA_PRINCIPAL, &arn(cx, &change.name));
             let payload = messages::invocation(cx, change).to_string();
-            let input = json!({
-                "FunctionName": action,
-                "InvocationType": "Event",
-                "Payload": payload,
-            });
-            service.call("lambda", "Invoke", input).await.map(drop)
+            let message = TargetMessage::new(&payload);
+            target.send_as(cx, LAMBDA_PRINCIPAL, &alarm, message).await
         }
         _ => {
             let text = format!("Hearth has no actions of the service {service}.");

@@ -75,7 +75,10 @@ pub(crate) async fn encrypt(home: &Home, code: &str) -> Result<String, Error> {
     let input = json!({
         "KeyId": key_id, "KeySpec": "AES_256", "EncryptionContext": { CONTEXT: home.id() },
     });
-    let owner = home.cx.of_owner(home.cx.account());
+    // The caller who gave the pool this key needed `kms:CreateGrant` for it.
+    let owner = home
+        .cx
+        .service_linked("cognito-idp.amazonaws.com", &["kms:GenerateDataKey"], "*");
     let made = owner.call("kms", "GenerateDataKey", input).await;
     let made: Map<String, Value> = made.map_err(|failure| {
         undelivered(&format!("KMS does not encrypt the code: {}", failure.code))

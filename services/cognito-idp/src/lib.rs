@@ -43,7 +43,7 @@ mod users;
 use std::sync::LazyLock;
 
 use hearth_aws_protocol::model::{Model, Operation};
-use hearth_kit::{Checked, Context, Members, Scope, Service};
+use hearth_kit::{Checked, Context, Members, Question, Scope, Service};
 use serde_json::{Map, Value};
 
 pub use crate::front::issued;
@@ -59,6 +59,7 @@ static MODEL: LazyLock<Model> = LazyLock::new(|| {
 pub fn service() -> Service {
     let service = Service::new(&MODEL, resources)
         .authorizing(authorize)
+        .tagged(|cx, arn| Box::pin(cx.tags::<documents::Pool>(arn.typed().1)))
         .validating(servers::check)
         .serving(front::front())
         .having::<passwords::Places>()
@@ -158,7 +159,8 @@ fn resources(scope: Scope<'_>, _: &str, members: &Map<String, Value>) -> Vec<Str
     match home::text(members, "ResourceArn") {
         "" if pool.is_empty() => Vec::new(),
         "" => vec![scope.arn("cognito-idp", &format!("userpool/{pool}"))],
-        arn => vec![arn.to_owned()],
+        arn if arn.starts_with("arn:") => vec![arn.to_owned()],
+        id => vec![scope.arn("cognito-idp", &format!("userpool/{id}"))],
     }
 }
 
@@ -173,9 +175,16 @@ fn authorize<'a>(
         if cx.caller.is_root() || front::OPEN.contains(&operation.name) {
             return Ok(());
         }
-        let action = format!("cognito-idp:{}", operation.name);
-        let named = resources(cx.scope(), operation.name, &members.named);
-        let resource = named.first().map_or("*", String::as_str);
-        cx.permissions.check(&action, resource)
+        let arns = resources(cx.scope(), operation.name, &members.named);
+        cx.check_operation("cognito-idp", operation, members, &arns)?;
+        // On AWS, the caller creates the grant with which Cognito uses the key of custom senders.
+        let functions = members.named.get("LambdaConfig");
+        match functions.and_then(|functions| functions["KMSKeyID"].as_str()) {
+            Some(key) => {
+                cx.authorize(&Question::new("kms:CreateGrant", &cx.key_arn(key)))
+                    .await
+            }
+            None => Ok(()),
+        }
     })
 }

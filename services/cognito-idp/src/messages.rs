@@ -179,7 +179,11 @@ impl Home {
         let mut input = named.clone();
         let event = json!({ "timestamp": self.now_ms(), "message": line.to_string() });
         input["logEvents"] = json!([event]);
-        let owner = self.cx.of_owner(self.cx.account());
+        let arn = self.cx.arn("logs", &format!("log-group:{group}:*"));
+        let actions = &["logs:CreateLog*", "logs:PutLogEvents"];
+        let owner = self
+            .cx
+            .service_linked("cognito-idp.amazonaws.com", actions, &arn);
         let put = |input: Value| owner.call("logs", "PutLogEvents", input);
         let refused = |failure: Failure| {
             let text = format!("The message cannot be written to {group}: {}", failure.code);

@@ -18,6 +18,7 @@ mod tests;
 use std::sync::LazyLock;
 
 use hearth_aws_protocol::model::{Model, Operation};
+use hearth_core::vpc::{SecurityGroup, Subnet, Vpc};
 use hearth_kit::{Error, Members, Scope, Service};
 use serde_json::{Map, Value};
 
@@ -29,6 +30,12 @@ static MODEL: LazyLock<Model> = LazyLock::new(|| {
 /// Returns the service with its operations and their handlers.
 pub fn service() -> Service {
     Service::new(&MODEL, resources)
+        .tagged(|cx, arn| match arn.typed() {
+            ("vpc", id) => Box::pin(cx.tags::<Vpc>(id)),
+            ("subnet", id) => Box::pin(cx.tags::<Subnet>(id)),
+            ("security-group", id) if id != "*" => Box::pin(cx.tags::<SecurityGroup>(id)),
+            _ => Box::pin(async { Ok(None) }),
+        })
         .validating(validate)
         .on(networks::vpcs)
         .on(networks::vpc_attribute)

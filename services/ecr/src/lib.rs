@@ -24,6 +24,8 @@ static MODEL: LazyLock<Model> = LazyLock::new(|| Model::read(include_str!("../mo
 /// Returns the service with its operations and their handlers.
 pub fn service() -> Service {
     Service::new(&MODEL, resources)
+        .authorizing(policies::authorize)
+        .tagged(|cx, arn| Box::pin(cx.tags::<repositories::Kept>(arn.typed().1)))
         .on(repositories::create)
         .on(repositories::describe)
         .on(repositories::delete)

@@ -2,7 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use hearth_kit::{Context, Error, ErrorCode};
+use hearth_aws_protocol::model::Operation;
+use hearth_core::Arn;
+use hearth_core::policy::Policy;
+use hearth_kit::{Checked, Context, Error, ErrorCode, Members, Question};
 use serde_json::Value;
 
 use crate::model::{
@@ -17,6 +20,39 @@ use crate::repositories::{Kept, change, not_found};
 
 /// The most tags of a repository.
 const TAGS_MAX: usize = 50;
+
+/// Checks that the caller may run an operation, by its own policies and those of the repositories.
+pub(crate) fn authorize<'a>(
+    cx: &'a Context,
+    operation: &'static Operation,
+    members: &'a Members,
+) -> Checked<'a> {
+    Box::pin(async move {
+        let arns = crate::resources(cx.scope(), operation.name, &members.named);
+        if cx.caller.is_root() || arns.is_empty() {
+            return cx.check_operation("ecr", operation, members, &arns);
+        }
+        let action = format!("ecr:{}", operation.name);
+        for arn in &arns {
+            let found = cx.get::<Kept>(Arn::parts(arn).typed().1).await?;
+            let text = found.and_then(|found| found.value.policy);
+            let policy = text.as_deref().map(parse_policy).transpose()?;
+            cx.permissions.ask(&Question {
+                policy: policy.as_ref(),
+                ..Question::new(&action, arn)
+            })?;
+            cx.check_tag_on_create(&action, arn, members)?;
+        }
+        Ok(())
+    })
+}
+
+fn parse_policy(text: &str) -> Result<Policy, Error> {
+    serde_json::from_str(text).map_err(|_| {
+        let text = "Invalid parameter at 'PolicyText' failed to satisfy constraint: 'Invalid repository policy provided'";
+        Error::new(codes::INVALID_PARAMETER, text)
+    })
+}
 
 /// Adds tags to others.
 pub(crate) fn tags_of(tags: &mut BTreeMap<String, String>, added: Vec<Tag>) -> Result<(), Error> {
@@ -76,6 +112,7 @@ pub(crate) async fn set_policy(
 ) -> Result<SetRepositoryPolicyResponse, Error> {
     let name = input.repository_name.unwrap_or_default();
     let text = object(input.policy_text, "PolicyText")?;
+    parse_policy(&text)?;
     change(cx, &name, |found| {
         found.value.policy = Some(text.clone());
         Ok(())

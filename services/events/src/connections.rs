@@ -64,13 +64,21 @@ pub(crate) struct Parameter {
     pub(crate) value: Option<String>,
 }
 
+/// Returns the context in which EventBridge manages the secrets of connections.
+fn secrets(cx: &Context) -> Context {
+    let own = cx.arn("secretsmanager", "secret:events!connection/*");
+    cx.service_linked(crate::PRINCIPAL, &["secretsmanager:*"], &own)
+}
+
 /// Reads the credentials of a connection.
 pub(crate) async fn credentials(
     cx: &Context,
     connection: &Connection,
 ) -> Result<Credentials, Failure> {
     let input = json!({"SecretId": connection.secret_arn});
-    let secret = cx.call("secretsmanager", "GetSecretValue", input).await?;
+    let secret = secrets(cx)
+        .call("secretsmanager", "GetSecretValue", input)
+        .await?;
     let text = secret.get("SecretString").and_then(Value::as_str);
     let unreadable = |_| Failure::new("InvalidSecret", "The secret cannot be read.", 400);
     serde_json::from_str(text.unwrap_or_default()).map_err(unreadable)
@@ -194,8 +202,7 @@ pub(crate) async fn create(
         "Name": secret_name, "SecretString": secret(&parameters).to_string(),
         "ClientRequestToken": cx.uuid(),
     });
-    let made = cx
-        .of_owner(cx.account())
+    let made = secrets(cx)
         .call("secretsmanager", "CreateSecret", secret)
         .await;
     let made = made.map_err(passed_on)?;
@@ -254,7 +261,7 @@ fn passed_on(failure: Failure) -> Error {
 async fn forget(cx: &Context, connection: &Connection) {
     let input = json!({"SecretId": connection.secret_arn, "ForceDeleteWithoutRecovery": true});
     drop(
-        cx.of_owner(cx.account())
+        secrets(cx)
             .call("secretsmanager", "DeleteSecret", input)
             .await,
     );
@@ -325,7 +332,7 @@ pub(crate) async fn update(
                 "SecretId": connection.secret_arn, "SecretString": secret(&parameters).to_string(),
                 "ClientRequestToken": cx.uuid(),
             });
-            let owner = cx.of_owner(cx.account());
+            let owner = secrets(cx);
             let put = owner.call("secretsmanager", "PutSecretValue", secret);
             put.await.map_err(passed_on)?;
             connection.shown = shown(&parameters);

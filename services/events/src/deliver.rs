@@ -5,13 +5,12 @@
 
 use std::time::Duration;
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
+use hearth_core::Arn;
 use hearth_core::store::Body;
 use hearth_kit::deliveries::{Attempt, Delivering, Delivery, Outcome};
-use hearth_kit::{Context, Error, Failure, Question};
+use hearth_kit::{Context, Error, Failure, Question, TargetMessage};
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::documents::Bus;
 use crate::event::Event;
@@ -73,7 +72,6 @@ pub(crate) async fn bring(
     input: String,
     way: &Way,
 ) -> Result<(), Error> {
-    let owner = home.of_owner(home.account());
     let is_slow = kind(&target).0 == "events";
     let to = format!("{rule}/{}", target.id.as_deref().unwrap_or_default());
     let owed = Owed::Event {
@@ -89,8 +87,8 @@ pub(crate) async fn bring(
         payload: input.into(),
     };
     match is_slow {
-        true => owner.promise(delivery).await,
-        false => owner.deliver(delivery, attempt).await,
+        true => home.promise(delivery).await,
+        false => home.deliver(delivery, attempt).await,
     }
 }
 
@@ -129,12 +127,8 @@ fn failed(reason: String) -> Outcome {
 
 /// Returns the service of a target's ARN, and the kind of the resource.
 fn kind(target: &Target) -> (&str, &str) {
-    let arn = target.arn.as_deref().unwrap_or_default();
-    let mut parts = arn.splitn(6, ':').skip(2);
-    let service = parts.next().unwrap_or_default();
-    let resource = parts.nth(2).unwrap_or_default();
-    let end = resource.find(['/', ':']).unwrap_or(resource.len());
-    (service, &resource[..end])
+    let arn = Arn::parts(target.arn.as_deref().unwrap_or_default());
+    (arn.service, arn.typed().0)
 }
 
 /// Whether Hearth brings events to a target.
@@ -155,10 +149,7 @@ pub(crate) fn is_stream(target: &Target) -> bool {
 
 /// Whether EventBridge uses a target with a role alone.
 pub(crate) fn needs_role(target: &Target) -> bool {
-    matches!(
-        kind(target),
-        ("kinesis" | "firehose", _) | ("events", "event-bus")
-    )
+    matches!(kind(target), ("kinesis" | "firehose" | "events", _))
 }
 
 /// One event on its way to one target.
@@ -200,8 +191,8 @@ impl Sending<'_> {
         let Some(queue) = dead_letters.and_then(|config| config.arn.as_deref()) else {
             return failed(failure.to_string());
         };
-        let input = self.letter(queue, &failure, (attempt.number, exhausted));
-        match self.call("sqs", "SendMessage", input).await {
+        let letter = self.letter(&failure, (attempt.number, exhausted));
+        match self.send_as_service(queue, letter).await {
             Ok(()) => Outcome::Done,
             Err(error) if error.is_passing() => Outcome::Retry {
                 after: AFTER_DEAD_LETTERS,
@@ -214,10 +205,9 @@ impl Sending<'_> {
     /// Returns the message for the dead-letter queue.
     fn letter(
         &self,
-        queue: &str,
         failure: &Failure,
         (attempts, exhausted): (u32, Option<&str>),
-    ) -> Value {
+    ) -> TargetMessage<'_> {
         let code = match () {
             () if failure.code.contains("AccessDenied") => "NO_PERMISSIONS",
             () if failure.is_missing() => "NO_RESOURCE",
@@ -236,129 +226,64 @@ impl Sending<'_> {
             attributes["RETRY_ATTEMPTS"] = json!({"DataType": "Number", "StringValue": retries});
             attributes["EXHAUSTED_RETRY_CONDITION"] = text(condition);
         }
-        json!({
-            "QueueUrl": self.queue_url(queue),
-            "MessageBody": self.input,
-            "MessageAttributes": attributes,
-        })
+        TargetMessage::new(self.input).with("MessageAttributes", attributes)
     }
 
-    fn queue_url(&self, arn: &str) -> String {
-        let mut parts = arn.rsplit(':');
-        let (name, account) = (parts.next(), parts.next());
-        let (name, account) = (name.unwrap_or_default(), account.unwrap_or_default());
-        format!("{}/{account}/{name}", self.cx.asked.origin)
-    }
-
-    /// Calls another service for the rule. The policy of the resource decides.
-    async fn call(&self, service: &str, operation: &str, input: Value) -> Result<(), Failure> {
-        // A server outside knows no callers, and the rule's owner pays for it.
-        let is_own = self.cx.platform.operation(service, operation).is_some();
-        let called = match is_own {
-            true => {
-                let cx = self.cx.of_service(PRINCIPAL, &self.rule_arn);
-                cx.call(service, operation, input).await
-            }
-            false => self.cx.call(service, operation, input).await,
-        };
-        called.map(drop)
+    /// Sends a message for the rule. The policy of the resource decides.
+    async fn send_as_service(&self, arn: &str, message: TargetMessage<'_>) -> Result<(), Failure> {
+        let target = hearth_kit::Target::new(arn);
+        target
+            .send_as(self.cx, PRINCIPAL, &self.rule_arn, message)
+            .await
     }
 
     /// Returns the context of the target's role. A target that [`needs_role`] has one.
     fn as_role(&self) -> Result<Context, Failure> {
         let role = self.target.role_arn.as_deref().unwrap_or_default();
-        let missing = || {
-            let text = format!("EventBridge cannot assume the role {role}.");
-            Failure::new("AccessDeniedException", text, 403)
-        };
-        let account = self.cx.account();
-        let platform = &self.cx.platform;
-        if !platform.is_trusted(account, role, PRINCIPAL) {
-            return Err(missing());
-        }
-        let (caller, permissions) = platform.identity(account, role).ok_or_else(missing)?;
-        Ok(Context {
-            caller,
-            permissions,
-            ..self.cx.clone()
-        })
+        self.cx.assume_role(role, PRINCIPAL, &self.rule_arn)
     }
 
     async fn send(&self) -> Result<(), Failure> {
         let arn = self.target.arn.as_deref().unwrap_or_default();
-        let resource = arn.splitn(6, ':').last().unwrap_or_default();
+        let (target, resource) = (hearth_kit::Target::new(arn), Arn::parts(arn).resource);
+        let parameters = self.target.http_parameters.as_ref();
+        let mut message = TargetMessage::new(self.input);
         match kind(self.target) {
-            ("lambda", _) => {
-                let input = json!({
-                    "FunctionName": arn, "InvocationType": "Event", "Payload": self.input,
-                });
-                self.call("lambda", "Invoke", input).await
-            }
-            ("sqs", _) => {
-                let group = self.target.sqs_parameters.as_ref();
-                let mut input = json!({
-                    "QueueUrl": self.queue_url(arn), "MessageBody": self.input,
-                });
-                if let Some(group) = group.and_then(|group| group.message_group_id.as_ref()) {
-                    input["MessageGroupId"] = json!(group);
-                }
-                self.call("sqs", "SendMessage", input).await
-            }
-            ("sns", _) => {
-                let input = json!({"TopicArn": arn, "Message": self.input});
-                self.call("sns", "Publish", input).await
-            }
-            ("logs", _) => self.log(resource).await,
-            ("kinesis", _) => {
+            ("kinesis" | "firehose", _) => {
                 let parameters = self.target.kinesis_parameters.as_ref();
-                let key = parameters.and_then(|parameters| parameters.partition_key_path.as_ref());
-                let input = json!({
-                    "StreamName": resource.trim_start_matches("stream/"),
-                    "Data": STANDARD.encode(self.input),
-                    "PartitionKey": key,
-                });
-                let cx = self.as_role()?;
-                cx.call("kinesis", "PutRecord", input).await.map(drop)
+                message.key = parameters.and_then(|one| one.partition_key_path.as_deref());
+                target.send(&self.as_role()?, message).await
             }
-            ("firehose", _) => {
-                let input = json!({
-                    "DeliveryStreamName": resource.trim_start_matches("deliverystream/"),
-                    "Record": {"Data": STANDARD.encode(self.input)},
-                });
-                let cx = self.as_role()?;
-                cx.call("firehose", "PutRecord", input).await.map(drop)
+            // `PutTargets` has checked that its caller may write to the group.
+            ("logs", _) => {
+                let stream = self.rule.replace('/', "-");
+                message.key = Some(&stream);
+                let group = format!("{}:*", arn.trim_end_matches(":*"));
+                let actions = &["logs:CreateLogStream", "logs:PutLogEvents"];
+                let cx = self.cx.service_linked(PRINCIPAL, actions, &group);
+                target.send(&cx, message).await
             }
             ("events", "event-bus") => self.put(arn).await,
-            (service @ ("events" | "execute-api"), _) => {
-                let parameters = self.target.http_parameters.as_ref();
-                let sent = match service {
-                    "events" => http::send(self.cx, parameters, resource, self.input).await,
-                    _ => http::invoke(self.cx, parameters, resource, self.input).await,
-                };
-                sent.map(drop)
+            ("events", _) => {
+                let role = self.as_role()?;
+                http::send(&role, parameters, arn, self.input)
+                    .await
+                    .map(drop)
+            }
+            ("execute-api", _) => {
+                let sent = http::invoke(self.cx, parameters, resource, self.input);
+                sent.await.map(drop)
             }
             (service, _) => {
-                let text = format!("Hearth brings no events to the service {service}.");
-                Err(Failure::new("NotImplemented", text, 400))
+                let group = self
+                    .target
+                    .sqs_parameters
+                    .as_ref()
+                    .filter(|_| service == "sqs");
+                message.key = group.and_then(|group| group.message_group_id.as_deref());
+                self.send_as_service(arn, message).await
             }
         }
-    }
-
-    /// Writes the event to a log group, in a stream of the rule. Resource policies of Logs have no
-    /// effect, so the owner of the rule writes. `PutTargets` checks that its caller may do so too.
-    async fn log(&self, resource: &str) -> Result<(), Failure> {
-        let group = resource.trim_start_matches("log-group:");
-        let group = group.trim_end_matches(":*");
-        let stream = self.rule.replace('/', "-");
-        let place = json!({"logGroupName": group, "logStreamName": stream});
-        match self.cx.call("logs", "CreateLogStream", place.clone()).await {
-            Err(failure) if !failure.is_taken() => return Err(failure),
-            _ => {}
-        }
-        let mut input = place;
-        let event = json!({"timestamp": self.cx.platform.unix_ms(), "message": self.input});
-        input["logEvents"] = json!([event]);
-        self.cx.call("logs", "PutLogEvents", input).await.map(drop)
     }
 
     /// Puts the event on another bus.
@@ -372,37 +297,24 @@ impl Sending<'_> {
         let home = bus.home(self.cx);
         let policy = home.watched::<Bus>(&bus.name);
         let resource = bus_arn(&home, &bus.name);
+        let event: Event = serde_json::from_str(self.input)
+            .map_err(|_| invalid("The input is no event. Other buses take whole events alone."))?;
         let question = Question {
             policy: policy.as_deref().and_then(Option::as_ref),
             is_own: bus.account == *self.cx.account(),
+            context: &[
+                ("events:source", &event.source),
+                ("events:detail-type", &event.detail_type),
+                ("events:eventbusinvocation", "true"),
+            ],
             ..Question::new("events:PutEvents", &resource)
         };
-        may_put(&sender, &question)?;
-        let event: Event = serde_json::from_str(self.input)
-            .map_err(|_| invalid("The input is no event. Other buses take whole events alone."))?;
+        sender.authorize(&question).await?;
         let way = Way {
             buses: self.buses + 1,
             ..Way::default()
         };
         Ok(publish(&home, &bus.name, &event, &way).await?)
-    }
-}
-
-/// Checks that a caller may put events on a bus. The account itself is not asked about its own
-/// buses. The bus of another account must allow it.
-pub(crate) fn may_put(cx: &Context, question: &Question<'_>) -> Result<(), Error> {
-    if !cx.caller.is_root() {
-        return cx.permissions.ask(question);
-    }
-    let permissions = cx.platform.permissions(&cx.caller);
-    match question.is_own || permissions.is_let(question) {
-        true => Ok(()),
-        false => Err(Error::access_denied(format!(
-            "User: {} is not authorized to perform: {} on resource: {}",
-            cx.caller.arn(),
-            question.action,
-            question.resource
-        ))),
     }
 }
 

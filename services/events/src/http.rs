@@ -4,6 +4,7 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use hearth_core::Arn;
 use hearth_kit::{Context, Failure};
 use http::header::{AUTHORIZATION, CONTENT_TYPE, HOST, USER_AGENT};
 use http::{Request, Response};
@@ -102,18 +103,21 @@ fn encode(text: &str) -> String {
     encoded
 }
 
-/// Sends an event to an API destination, and returns the answer. `resource` is the last part of its
-/// ARN.
+/// Sends an event to an API destination, and returns the answer. The context is that of the role.
 ///
 /// # Errors
-/// There is no such destination, or it does not take the event.
+/// The role may not use the destination, there is none, or it does not take the event.
 pub async fn send(
     cx: &Context,
     parameters: Option<&HttpParameters>,
-    resource: &str,
+    arn: &str,
     input: &str,
 ) -> Result<Response<Bytes>, Failure> {
-    let name = resource.split('/').nth(1).unwrap_or_default();
+    let name = Arn::parts(arn)
+        .resource
+        .split('/')
+        .nth(1)
+        .unwrap_or_default();
     let missing = |kind: &str| {
         Failure::new(
             "ResourceNotFoundException",
@@ -123,6 +127,12 @@ pub async fn send(
     };
     let destination = cx.get::<Destination>(name).await?;
     let destination = destination.ok_or_else(|| missing("API destination"))?.value;
+    // The ARN of the target may have another id than the destination of its name.
+    let own = cx.arn(
+        "events",
+        &format!("api-destination/{name}/{}", destination.id),
+    );
+    cx.permissions.check("events:InvokeApiDestination", &own)?;
     let connection = destination
         .connection_arn
         .rsplit('/')

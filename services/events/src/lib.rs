@@ -11,6 +11,7 @@
 //!   the `tokens` that they ask for.
 //! - `archives` keep events, and `replays` bring them back.
 
+mod access;
 mod archives;
 mod buses;
 mod checks;
@@ -39,10 +40,9 @@ mod tokens;
 
 use std::sync::LazyLock;
 
-use hearth_aws_protocol::model::{Model, Operation};
+use hearth_aws_protocol::model::Model;
 use hearth_core::pattern::Invalid;
-use hearth_kit::{Answer, Checked, Context, Error, Identity, Members, Question, Running, Service};
-use serde_json::Value;
+use hearth_kit::{Answer, Context, Error, Members, Running, Service};
 
 pub use crate::http::{invoke as call_api, send as call_destination};
 pub use crate::input::fill as fill_template;
@@ -50,7 +50,6 @@ pub use crate::paths::find as find_path;
 
 use crate::documents::{Archive, Bus, Rule};
 use crate::model::codes;
-use crate::names::{BusName, DEFAULT, bus_arn};
 
 /// The API as AWS's model describes it.
 static MODEL: LazyLock<Model> = LazyLock::new(|| Model::read(include_str!("../model.json")));
@@ -85,7 +84,9 @@ pub fn service() -> Service {
         .on(tags::list_tags_for_resource)
         .on(put::put_events)
         .on(put::test_event_pattern)
-        .authorizing(authorize)
+        .authorizing(access::authorize)
+        .with_keys(access::KEYS)
+        .tagged(access::tags)
         .validating(checks::check)
         .watching::<Bus>()
         .watching::<Rule>()
@@ -162,69 +163,6 @@ fn connect<'a>(cx: &'a Context, operation: &'static str, members: Members) -> Ru
             }
         }
     })
-}
-
-/// Checks that the caller may run an operation with these members. The policies of buses decide
-/// about services and about other accounts.
-fn authorize<'a>(
-    cx: &'a Context,
-    operation: &'static Operation,
-    members: &'a Members,
-) -> Checked<'a> {
-    Box::pin(async move {
-        let is_put = operation.name == "PutEvents";
-        let entries = members.named.get("Entries").filter(|_| is_put);
-        let entries = entries.and_then(Value::as_array);
-        let mut buses: Vec<BusName> = Vec::new();
-        for entry in entries.into_iter().flatten() {
-            let bus = BusName::of(cx, entry.get("EventBusName").and_then(Value::as_str));
-            if !buses.contains(&bus) {
-                buses.push(bus);
-            }
-        }
-        for bus in buses {
-            let home = bus.home(cx);
-            // Services put their events on the default bus of the account that they are about.
-            let is_service = matches!(cx.caller.identity, Identity::Service { .. });
-            let is_own = bus.account == *cx.account();
-            if is_service && is_own && bus.name == DEFAULT {
-                continue;
-            }
-            let policy = home.watched::<Bus>(&bus.name);
-            deliver::may_put(
-                cx,
-                &Question {
-                    policy: policy.as_deref().and_then(Option::as_ref),
-                    is_own,
-                    ..Question::new("events:PutEvents", &bus_arn(&home, &bus.name))
-                },
-            )?;
-        }
-        if entries.is_some() {
-            return Ok(());
-        }
-        let (bus, resource) = names::resource(cx, operation.name, &members.named);
-        let policy = bus.home(cx).watched::<Bus>(&bus.name);
-        deliver::may_put(
-            cx,
-            &Question {
-                policy: policy.as_deref().and_then(Option::as_ref),
-                is_own: bus.account == *cx.account(),
-                ..Question::new(&format!("events:{}", operation.name), &resource)
-            },
-        )
-    })
-}
-
-/// Checks that the caller may pass a role to EventBridge.
-fn check_role(cx: &Context, role: Option<&str>) -> Result<(), Error> {
-    let ask = |role| {
-        cx.permissions.ask(&Question {
-            context: &[("iam:passedtoservice", PRINCIPAL)],
-            ..Question::new("iam:PassRole", role)
-        })
-    };
-    role.map_or(Ok(()), ask)
 }
 
 fn validation(text: impl Into<String>) -> Error {

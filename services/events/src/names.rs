@@ -1,5 +1,6 @@
 //! The names and ARNs of buses and rules, and the ARNs that policies are asked about.
 
+use hearth_core::Arn;
 use hearth_core::ids::AccountId;
 use hearth_kit::{Context, Error};
 use serde_json::{Map, Value};
@@ -52,10 +53,8 @@ impl BusName {
 
 /// Returns the account and the resource of an ARN of EventBridge.
 fn split(arn: &str) -> Option<(&str, &str)> {
-    let mut parts = arn.splitn(6, ':');
-    let service = parts.nth(2)?;
-    let (account, resource) = (parts.nth(1)?, parts.next()?);
-    (service == "events").then_some((account, resource))
+    let arn = Arn::parse(arn).filter(|arn| arn.service == "events")?;
+    Some((arn.account, arn.resource))
 }
 
 /// Returns the ARN of a bus of the context's account.

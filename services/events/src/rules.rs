@@ -11,9 +11,7 @@ use crate::model::{
     ListRulesRequest, ListRulesResponse, PutRuleRequest, PutRuleResponse, Rule as ShownRule, codes,
 };
 use crate::names::{BusName, DEFAULT, document, rule_arn};
-use crate::{
-    after, buses, check_role, invalid_pattern, limit, not_found, schedules, tags, validation,
-};
+use crate::{after, buses, invalid_pattern, limit, not_found, schedules, tags, validation};
 
 /// The rules of one bus. AWS has a quota of 300, which it raises on request.
 const RULES_MAX: u32 = 20_000;
@@ -79,7 +77,6 @@ pub(crate) async fn put_rule(
 ) -> Result<PutRuleResponse, Error> {
     let bus = BusName::of(cx, input.event_bus_name.as_deref());
     check(&input, &bus.name)?;
-    check_role(cx, input.role_arn.as_deref())?;
     let home = &bus.home(cx);
     let name = document(&bus.name, input.name.as_deref().unwrap_or_default());
     let given = |text: &Option<String>| text.clone().filter(|text| !text.is_empty());

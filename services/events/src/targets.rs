@@ -1,5 +1,6 @@
 //! The targets of rules. They are a part of the rule's document.
 
+use hearth_core::Arn;
 use hearth_kit::{Context, Error, Found, Question};
 
 use crate::documents::Rule;
@@ -8,7 +9,7 @@ use crate::model::{
     RemoveTargetsRequest, RemoveTargetsResponse, RemoveTargetsResultEntry, Target, codes,
 };
 use crate::names::{BusName, document};
-use crate::{after, buses, check_role, deliver, limit, rules, validation};
+use crate::{after, buses, deliver, limit, rules, validation};
 
 /// "Each rule can have up to five (5) targets associated with it at one time."
 const TARGETS_MAX: usize = 5;
@@ -16,8 +17,7 @@ const TARGETS_MAX: usize = 5;
 /// Checks that the caller may have a rule write to a log group. No policy is asked later, when the
 /// events come.
 fn check_group(cx: &Context, bus: &BusName, arn: &str) -> Result<(), Error> {
-    let owner = arn.split(':').nth(4);
-    if owner != Some(bus.account.as_str()) || bus.account != *cx.account() {
+    if Arn::parts(arn).account != bus.account.as_str() || bus.account != *cx.account() {
         return Err(validation(format!(
             "Parameter {arn} is not valid. Reason: A rule writes to log groups of its own account alone."
         )));
@@ -31,7 +31,7 @@ fn check_group(cx: &Context, bus: &BusName, arn: &str) -> Result<(), Error> {
 fn check(cx: &Context, bus: &BusName, target: &Target) -> Result<(), Error> {
     let arn = target.arn.as_deref().unwrap_or_default();
     let id = target.id.as_deref().unwrap_or_default();
-    if arn.splitn(6, ':').count() < 6 || !arn.starts_with("arn:") {
+    if Arn::parse(arn).is_none() {
         return Err(validation(format!(
             "Parameter {arn} is not valid. Reason: Provided Arn is not in correct format."
         )));
@@ -65,13 +65,18 @@ fn check(cx: &Context, bus: &BusName, target: &Target) -> Result<(), Error> {
         let text = "Source EventBus and Target EventBus must not be the same.";
         return Err(validation(text));
     }
-    if arn.split(':').nth(2) == Some("logs") {
+    if Arn::parts(arn).service == "logs" {
         check_group(cx, bus, arn)?;
     }
     if deliver::needs_role(target) && target.role_arn.is_none() {
         return Err(validation(format!("RoleArn is required for target {arn}.")));
     }
-    check_role(cx, target.role_arn.as_deref())
+    let queue = target
+        .dead_letter_config
+        .as_ref()
+        .and_then(|one| one.arn.as_deref());
+    let mut all = [arn].into_iter().chain(queue);
+    all.try_for_each(|arn| hearth_kit::Target::new(arn).check_configurer(cx))
 }
 
 /// Changes the targets of a rule.

@@ -357,6 +357,7 @@ fn an_api_destination_gets_the_event_with_the_credentials_of_its_connection() {
     assert_eq!(destination["ApiDestinationState"], "ACTIVE");
     let target = json!({
         "Arn": destination["ApiDestinationArn"], "InputPath": "$.detail",
+        "RoleArn": "arn:aws:iam::123456789012:role/r",
         "HttpParameters": {
             "PathParameterValues": ["$.detail.id"], "QueryStringParameters": {"q": "a b"},
         },

@@ -225,16 +225,8 @@ async fn deliver(
     leased: &[Leased],
 ) -> Result<(), Undelivered> {
     let role = &destination.role;
-    let is_trusted = cx.platform.is_trusted(cx.account(), role, PRINCIPAL);
-    let identity = cx.platform.identity(cx.account(), role);
-    let (caller, permissions) = identity
-        .filter(|_| is_trusted)
-        .ok_or_else(|| format!("Firehose is unable to assume role {role}."))?;
-    let cx = &Context {
-        caller,
-        permissions,
-        ..cx.clone()
-    };
+    let assumed = cx.assume_role(role, PRINCIPAL, &crate::arn(cx.scope(), &found.name));
+    let cx = &assumed.map_err(|_| format!("Firehose is unable to assume role {role}."))?;
     let number = leased
         .first()
         .map_or(1, |one| one.message.progress.attempts);

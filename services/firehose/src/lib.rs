@@ -34,6 +34,7 @@ const PRINCIPAL: &str = "firehose.amazonaws.com";
 /// Returns the service with its operations and their handlers.
 pub fn service() -> Service {
     Service::new(&MODEL, resources)
+        .tagged(|cx, arn| Box::pin(cx.tags::<documents::Stream>(arn.typed().1)))
         .on_each(&["CreateDeliveryStream"], |cx, _, members| {
             Box::pin(streams::create(cx, members.named))
         })

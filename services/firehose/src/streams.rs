@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use hearth_kit::{Answer, Context, Error, Found, New, Question, timestamp, too_many_writers};
+use hearth_kit::{Answer, Context, Error, Found, New, timestamp, too_many_writers};
 use serde_json::{Map, Value, json};
 
 use crate::documents::{Stream, check, with_defaults};
@@ -48,17 +48,14 @@ fn destination(members: &Map<String, Value>, suffix: &str) -> Result<Map<String,
         .ok_or_else(|| invalid("Exactly one destination configuration is supported for a Firehose"))
 }
 
-/// Checks that Firehose may have the destination's role, and that the caller may pass it on.
-fn check_role(cx: &Context, destination: &Map<String, Value>) -> Result<(), Error> {
+/// Checks that Firehose can assume the destination's role for a stream.
+fn check_role(cx: &Context, name: &str, destination: &Map<String, Value>) -> Result<(), Error> {
     let role = text(destination, "RoleARN");
-    if !cx.platform.is_trusted(cx.account(), role, PRINCIPAL) {
-        return Err(invalid(format!(
+    let assumed = cx.assume_role(role, PRINCIPAL, &crate::arn(cx.scope(), name));
+    assumed.map(drop).map_err(|_| {
+        invalid(format!(
             "Firehose is unable to assume role {role}. Please check the role provided."
-        )));
-    }
-    cx.permissions.ask(&Question {
-        context: &[("iam:passedtoservice", PRINCIPAL)],
-        ..Question::new("iam:PassRole", role)
+        ))
     })
 }
 
@@ -66,7 +63,7 @@ pub(crate) async fn create(cx: &Context, members: Map<String, Value>) -> Result<
     let name = text(&members, "DeliveryStreamName");
     let destination = with_defaults(destination(&members, "Configuration")?);
     check(&destination)?;
-    check_role(cx, &destination)?;
+    check_role(cx, name, &destination)?;
     let now = cx.platform.unix_ms();
     let stream = Stream {
         id: cx.uuid(),
@@ -104,7 +101,7 @@ pub(crate) async fn update(cx: &Context, members: Map<String, Value>) -> Result<
     let name = text(&members, "DeliveryStreamName");
     let update = destination(&members, "Update")?;
     if update.contains_key("RoleARN") {
-        check_role(cx, &update)?;
+        check_role(cx, name, &update)?;
     }
     let changed = cx.update::<Stream, _>(name, |found| {
         let stream = &mut found.value;

@@ -26,7 +26,8 @@ const INACTIVE: &str = "Inactive";
 pub(super) fn user_name(cx: &Context, given: Option<String>) -> Result<String, ApiError> {
     let own = match &cx.caller.identity {
         Identity::User { name, .. } => Some(name.clone()),
-        Identity::Root
+        Identity::Anonymous
+        | Identity::Root
         | Identity::Role { .. }
         | Identity::Federated { .. }
         | Identity::Service { .. } => None,

@@ -3,6 +3,7 @@
 //! - `entities`: the documents, and the rules that need several of them. `change` has the changes of
 //!   one entity.
 //! - `roles`, `users`, `groups`, `policies`, `keys`, `rights`, `tags`: the handlers, by topic.
+//! - `simulate`: the policy simulator.
 //! - `resource`: the permission for an operation. `hearth_kit::authority` evaluates policies.
 
 mod absent;
@@ -19,6 +20,7 @@ mod resource;
 mod rights;
 mod roles;
 mod show;
+mod simulate;
 mod tags;
 mod users;
 
@@ -66,6 +68,8 @@ pub struct Vaults {
 pub fn service() -> Service {
     let service = Service::new(&MODEL, |_, _, _| Vec::new())
         .authorizing(resource::authorize)
+        .with_keys(resource::KEYS)
+        .tagged(resource::tags)
         .watching::<IamEntity>()
         .on(groups::join)
         .on(keys::create)
@@ -129,6 +133,8 @@ pub fn service() -> Service {
 /// Adds the operations that exist for several kinds of entities. Each has one handler.
 fn of_several_kinds(service: Service) -> Service {
     service
+        .on(simulate::principal_policy)
+        .on(simulate::custom_policy)
         .on_each(
             &["AttachGroupPolicy", "AttachRolePolicy", "AttachUserPolicy"],
             |cx, _, members| answer(rights::attach(cx, Members(members.named))),

@@ -4,6 +4,7 @@
 //! Every member is optional, and enums are strings: the constraints are in `model.json`.
 //! `Debug` hides sensitive members.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
 use hearth_aws_protocol::model::{Input, Output};
@@ -98,6 +99,14 @@ pub struct AttachedPolicy {
     pub policy_name: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub policy_arn: Option<String>,
+}
+
+#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct ContextEntry {
+    pub context_key_name: Option<String>,
+    pub context_key_values: Option<Vec<String>>,
+    pub context_key_type: Option<String>,
 }
 
 #[derive(Clone, Default, PartialEq, Debug, Deserialize)]
@@ -353,6 +362,29 @@ pub struct DetachUserPolicyRequest {
     pub policy_arn: Option<String>,
 }
 
+#[derive(Clone, Default, PartialEq, Debug, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct EvaluationResult {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub eval_action_name: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub eval_resource_name: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub eval_decision: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub matched_statements: Option<Vec<Statement>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub missing_context_values: Option<Vec<String>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub organizations_decision_detail: Option<OrganizationsDecisionDetail>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub permissions_boundary_decision_detail: Option<PermissionsBoundaryDecisionDetail>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub eval_decision_details: Option<BTreeMap<String, String>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub resource_specific_results: Option<Vec<ResourceSpecificResult>>,
+}
+
 #[derive(Clone, Default, PartialEq, Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct GetGroupPolicyRequest {
@@ -522,6 +554,14 @@ pub struct Group {
     pub arn: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub create_date: Option<Timestamp>,
+}
+
+#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct InlinePolicyIdentifierType {
+    pub policy_name: Option<String>,
+    pub attachment_type: Option<String>,
+    pub attachment_name: Option<String>,
 }
 
 #[derive(Clone, Default, PartialEq, Debug, Serialize)]
@@ -1019,6 +1059,26 @@ pub struct MFADevice {
     pub enable_date: Option<Timestamp>,
 }
 
+#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct OrderedOrganizationPolicyType {
+    pub service_control_policy_input_list: Option<Vec<String>>,
+}
+
+#[derive(Clone, Default, PartialEq, Debug, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct OrganizationsDecisionDetail {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub allowed_by_organizations: Option<bool>,
+}
+
+#[derive(Clone, Default, PartialEq, Debug, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct PermissionsBoundaryDecisionDetail {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub allowed_by_permissions_boundary: Option<bool>,
+}
+
 #[derive(Clone, Default, PartialEq, Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Policy {
@@ -1057,6 +1117,14 @@ pub struct PolicyGroup {
     pub group_id: Option<String>,
 }
 
+#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct PolicyIdentifier {
+    pub policy_type: Option<String>,
+    pub policy_arn: Option<String>,
+    pub inline_policy_identifier: Option<InlinePolicyIdentifierType>,
+}
+
 #[derive(Clone, Default, PartialEq, Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct PolicyRole {
@@ -1086,6 +1154,15 @@ pub struct PolicyVersion {
     pub is_default_version: Option<bool>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub create_date: Option<Timestamp>,
+}
+
+#[derive(Clone, Default, PartialEq, Debug, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct Position {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub line: Option<i32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub column: Option<i32>,
 }
 
 #[derive(Clone, Default, PartialEq, Debug, Deserialize)]
@@ -1145,6 +1222,23 @@ pub struct ResetServiceSpecificCredentialRequest {
 pub struct ResetServiceSpecificCredentialResponse {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub service_specific_credential: Option<ServiceSpecificCredential>,
+}
+
+#[derive(Clone, Default, PartialEq, Debug, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct ResourceSpecificResult {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub eval_resource_name: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub eval_resource_decision: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub matched_statements: Option<Vec<Statement>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub missing_context_values: Option<Vec<String>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub eval_decision_details: Option<BTreeMap<String, String>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub permissions_boundary_decision_detail: Option<PermissionsBoundaryDecisionDetail>,
 }
 
 #[derive(Clone, Default, PartialEq, Debug, Serialize)]
@@ -1301,6 +1395,52 @@ pub struct SigningCertificate {
     pub upload_date: Option<Timestamp>,
 }
 
+#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct SimulateCustomPolicyRequest {
+    pub policy_input_list: Option<Vec<String>>,
+    pub permissions_boundary_policy_input_list: Option<Vec<String>>,
+    pub ordered_organization_policy_input_list: Option<Vec<OrderedOrganizationPolicyType>>,
+    pub action_names: Option<Vec<String>>,
+    pub resource_arns: Option<Vec<String>>,
+    pub resource_policy: Option<String>,
+    pub resource_owner: Option<String>,
+    pub caller_arn: Option<String>,
+    pub context_entries: Option<Vec<ContextEntry>>,
+    pub resource_handling_option: Option<String>,
+    pub max_items: Option<i32>,
+    pub marker: Option<String>,
+}
+
+#[derive(Clone, Default, PartialEq, Debug, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct SimulatePolicyResponse {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub evaluation_results: Option<Vec<EvaluationResult>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub is_truncated: Option<bool>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub marker: Option<String>,
+}
+
+#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct SimulatePrincipalPolicyRequest {
+    pub policy_source_arn: Option<String>,
+    pub policy_input_list: Option<Vec<String>>,
+    pub permissions_boundary_policy_input_list: Option<Vec<String>>,
+    pub policy_exclusion_list: Option<Vec<PolicyIdentifier>>,
+    pub action_names: Option<Vec<String>>,
+    pub resource_arns: Option<Vec<String>>,
+    pub resource_policy: Option<String>,
+    pub resource_owner: Option<String>,
+    pub caller_arn: Option<String>,
+    pub context_entries: Option<Vec<ContextEntry>>,
+    pub resource_handling_option: Option<String>,
+    pub max_items: Option<i32>,
+    pub marker: Option<String>,
+}
+
 #[derive(Clone, Default, PartialEq, Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct SourceRoleTemplate {
@@ -1308,6 +1448,19 @@ pub struct SourceRoleTemplate {
     pub template_arn: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub template_minor_version: Option<i32>,
+}
+
+#[derive(Clone, Default, PartialEq, Debug, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct Statement {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub source_policy_id: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub source_policy_type: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub start_position: Option<Position>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub end_position: Option<Position>,
 }
 
 #[derive(Clone, Default, PartialEq, Debug, Deserialize, Serialize)]
@@ -1677,6 +1830,12 @@ impl Input for ResetServiceSpecificCredentialRequest {
 impl Input for SetDefaultPolicyVersionRequest {
     const SHAPE: &'static str = "SetDefaultPolicyVersionRequest";
 }
+impl Input for SimulateCustomPolicyRequest {
+    const SHAPE: &'static str = "SimulateCustomPolicyRequest";
+}
+impl Input for SimulatePrincipalPolicyRequest {
+    const SHAPE: &'static str = "SimulatePrincipalPolicyRequest";
+}
 impl Input for TagPolicyRequest {
     const SHAPE: &'static str = "TagPolicyRequest";
 }
@@ -1839,6 +1998,9 @@ impl Output for ListVirtualMFADevicesResponse {
 impl Output for ResetServiceSpecificCredentialResponse {
     const SHAPE: &'static str = "ResetServiceSpecificCredentialResponse";
 }
+impl Output for SimulatePolicyResponse {
+    const SHAPE: &'static str = "SimulatePolicyResponse";
+}
 impl Output for UpdateRoleDescriptionResponse {
     const SHAPE: &'static str = "UpdateRoleDescriptionResponse";
 }
@@ -1861,6 +2023,7 @@ pub mod codes {
     pub const MALFORMED_POLICY_DOCUMENT: ErrorCode = ErrorCode::new("MalformedPolicyDocument", 400);
     pub const NO_SUCH_ENTITY: ErrorCode = ErrorCode::new("NoSuchEntity", 404);
     pub const NOT_SUPPORTED_SERVICE: ErrorCode = ErrorCode::new("NotSupportedService", 404);
+    pub const POLICY_EVALUATION: ErrorCode = ErrorCode::new("PolicyEvaluation", 500);
     pub const POLICY_NOT_ATTACHABLE: ErrorCode = ErrorCode::new("PolicyNotAttachable", 400);
     pub const SERVICE_FAILURE: ErrorCode = ErrorCode::new("ServiceFailure", 500);
     pub const UNMODIFIABLE_ENTITY: ErrorCode = ErrorCode::new("UnmodifiableEntity", 400);

@@ -5,13 +5,42 @@ use std::sync::Arc;
 
 use hearth_aws_protocol::ApiError;
 use hearth_aws_protocol::model::Operation;
+use hearth_core::Arn;
 use hearth_core::iam::{IamEntity, IamKey};
 use hearth_kit::authority::Facts;
-use hearth_kit::{Caller, Checked, Context, Directory, Identity, Question, Record};
-use serde_json::Value;
+use hearth_kit::{
+    Caller, Checked, ConditionKeys, Context, Directory, Identity, Question, Record, TagsFuture,
+};
 
 use super::errors::not_known_yet;
 use super::{Members, codes, directory, linked};
+
+/// The keys that [`facts`] evaluates.
+pub(super) const KEYS: ConditionKeys = &[
+    ("iam:awsservicename", ""),
+    ("iam:permissionsboundary", ""),
+    ("iam:policyarn", ""),
+];
+
+/// Returns the record of a role, user, group or policy by its exact ARN.
+pub(super) fn find(cx: &Context, arn: Arn<'_>) -> Option<Arc<Record>> {
+    let name = arn.resource.rsplit('/').next()?.to_owned();
+    let key = match arn.typed().0 {
+        "role" => IamKey::Role(name),
+        "user" => IamKey::User(name),
+        "group" => IamKey::Group(name),
+        "policy" => IamKey::Policy(name),
+        _ => return None,
+    };
+    let record = directory(cx).find(cx.account(), &key)?;
+    (record.entity.arn(cx.account()) == arn.to_string()).then_some(record)
+}
+
+/// Returns the tags of a resource.
+pub(super) fn tags<'a>(cx: &'a Context, arn: Arn<'a>) -> TagsFuture<'a> {
+    let tags = find(cx, arn).map(|record| record.entity.tags.clone());
+    Box::pin(async { Ok(Some(tags.unwrap_or_default())) })
+}
 
 /// Checks that the caller may run an operation with these members.
 pub(super) fn authorize<'a>(
@@ -98,14 +127,7 @@ fn facts(operation: &str, members: &Members, known: Option<&IamEntity>) -> Facts
         facts.add("iam:permissionsboundary", boundary);
     }
     if let Some(known) = known {
-        facts.add_resource_tags(known);
-    }
-    for tag in members.list("Tags") {
-        let text = |name: &str| tag.get(name).and_then(Value::as_str).unwrap_or_default();
-        facts.add_request_tag(text("Key"), text("Value"));
-    }
-    for key in members.list("TagKeys").filter_map(Value::as_str) {
-        facts.add("aws:tagkeys", key);
+        facts.add_resource_tags("iam", &known.tags);
     }
     facts
 }
@@ -125,7 +147,8 @@ fn about(operation: &Operation, caller: &Caller, members: &Members) -> Option<Ia
     let is_of_caller = input.any(|member| member.name == "UserName");
     named.or_else(|| match &caller.identity {
         Identity::User { name, .. } if is_of_caller => Some(IamKey::User(name.clone())),
-        Identity::Root
+        Identity::Anonymous
+        | Identity::Root
         | Identity::User { .. }
         | Identity::Role { .. }
         | Identity::Federated { .. }
@@ -140,6 +163,7 @@ fn resource(cx: &Context, operation: &Operation, members: &Members) -> String {
     }
     if let Some(arn) = members
         .optional("PolicyArn")
+        .or_else(|| members.optional("PolicySourceArn"))
         .or_else(|| linked::arn(cx, members))
     {
         return arn;
@@ -185,7 +209,7 @@ mod tests {
     use hearth_kit::Memory;
 
     use crate::MODEL;
-    use serde_json::json;
+    use serde_json::{Value, json};
 
     use super::*;
 

@@ -6,13 +6,16 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::{Arc, LazyLock};
 
+use hearth_core::Arn;
 use hearth_core::error::{Error, ErrorCode};
-use hearth_core::iam::{IamEntity, IamKey, SessionAttributes};
-use hearth_core::policy::{Decision, Policies, Policy, Request, Source};
+use hearth_core::iam::{IamKey, SessionAttributes};
+use hearth_core::policy::{
+    Decision, Effect, KNOWN, Policies, Policy, RESOURCE_TAGS, Request, Source,
+};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
-use crate::{Caller, Directory, Identity, Record};
+use crate::{Caller, Directory, Identity, Record, Tags};
 
 /// The permissions of the account itself. They are those of its federated users, too, as far as the
 /// policies of their sessions allow.
@@ -50,6 +53,13 @@ pub fn check(
     if caller.is_root() {
         return Ok(());
     }
+    if caller.identity == Identity::Anonymous {
+        let text = format!(
+            "User: anonymous is not authorized to perform: {}",
+            access.action
+        );
+        return Err(Error::new(ErrorCode::AccessDenied, text));
+    }
     let rights = Rights::of(directory, caller).ok_or_else(|| {
         let text = "Not all policies of the caller are known here yet. Try again.";
         Error::new(ErrorCode::Unavailable, text)
@@ -74,16 +84,41 @@ pub fn check(
                 if is_service {
                     refusal.by = Source::Resource;
                 }
-                Err(Error::new(ErrorCode::AccessDenied, refusal.text(request)))
+                let effect = match refusal.is_explicit {
+                    true => Effect::Deny,
+                    false => Effect::Allow,
+                };
+                let named = rights.named_policies(access.policy);
+                let cause = explain(&named, effect, request).unwrap_or_default();
+                Err(Error::new(
+                    ErrorCode::AccessDenied,
+                    refusal.text(request) + &cause,
+                ))
             }
         }
+    })
+}
+
+/// Returns the end of a denial's message: the statement that denies the request, or the one that does not
+/// allow it because of an unknown key.
+fn explain(policies: &[(&str, &Policy)], effect: Effect, request: &Request<'_>) -> Option<String> {
+    let mut causes = policies.iter();
+    let (name, cause) =
+        causes.find_map(|(name, policy)| Some((name, policy.cause(effect, request)?)))?;
+    Some(match cause.unknown_key {
+        None => format!(" ({cause} of {name})"),
+        Some(key) => format!(
+            " ({cause} of {name} depends on the condition key {key}, which Hearth cannot evaluate for this request)"
+        ),
     })
 }
 
 /// Whether the resource's policy alone allows the action to the caller. This decides about the
 /// callers that a role trusts, and about other accounts.
 pub fn is_let(directory: &Directory, caller: &Caller, access: &AccessRequest<'_>) -> bool {
-    let policy = access.policy;
+    let policy = access
+        .policy
+        .filter(|_| caller.identity != Identity::Anonymous);
     policy.is_some_and(|policy| ask(directory, caller, access, |request| policy.allows(request)))
 }
 
@@ -96,10 +131,13 @@ fn ask<T>(
 ) -> T {
     let facts = Facts::of(directory, caller, (access.region, access.unix_ms));
     let mut context = facts.context();
+    if access.context.contains(&("aws:viaawsservice", "true")) {
+        context.retain(|(key, _)| *key != "aws:viaawsservice");
+    }
     context.extend_from_slice(access.context);
     let owner = match access.is_own {
         true => caller.account.as_str(),
-        false => access.resource.split(':').nth(4).unwrap_or_default(),
+        false => Arn::parts(access.resource).account,
     };
     // "This key is included in the request context for most services' actions." S3 has an older one,
     // too.
@@ -125,7 +163,7 @@ fn ask<T>(
 /// Returns the record of the caller's user or role.
 fn identity(directory: &Directory, caller: &Caller) -> Option<Arc<Record>> {
     let key = match &caller.identity {
-        Identity::Root | Identity::Service { .. } => return None,
+        Identity::Anonymous | Identity::Root | Identity::Service { .. } => return None,
         Identity::User { name, .. } => IamKey::User(name.clone()),
         Identity::Federated { user, .. } => IamKey::User(user.clone()?),
         Identity::Role { name, .. } => IamKey::Role(name.clone()),
@@ -170,7 +208,8 @@ impl<'c> Rights<'c> {
                 }
                 Some((policies.inline.as_ref(), named))
             }
-            Identity::Root
+            Identity::Anonymous
+            | Identity::Root
             | Identity::User { .. }
             | Identity::Service { .. }
             | Identity::Role { policies: None, .. } => None,
@@ -186,6 +225,22 @@ impl<'c> Rights<'c> {
         })
     }
 
+    /// Returns all policies with their names, in the order in which denials are looked for.
+    fn named_policies<'a>(&'a self, resource: Option<&'a Policy>) -> Vec<(&'a str, &'a Policy)> {
+        let named =
+            |records: &'a [Arc<Record>]| records.iter().flat_map(|one| one.named_policies());
+        let (inline, session) = match &self.session {
+            Some((inline, records)) => (*inline, records.as_slice()),
+            None => (None, &[][..]),
+        };
+        named(&self.identity)
+            .chain(resource.map(|policy| ("the resource's policy", policy)))
+            .chain(named(self.boundary.as_deref().unwrap_or_default()))
+            .chain(named(session))
+            .chain(inline.map(|policy| ("the session policy", policy)))
+            .collect()
+    }
+
     fn session(&self) -> Option<Vec<&Policy>> {
         let (inline, named) = self.session.as_ref()?;
         let mut all = read(named);
@@ -196,7 +251,7 @@ impl<'c> Rights<'c> {
 
 /// The condition keys of a request and their values. Names are in lower case.
 #[derive(Debug, Default)]
-pub struct Facts(Vec<(Cow<'static, str>, String)>);
+pub struct Facts(Vec<(Cow<'static, str>, Cow<'static, str>)>);
 
 impl Facts {
     /// Returns the keys of every request, signed or not: its source address, its region and its
@@ -219,13 +274,18 @@ impl Facts {
         facts
     }
 
-    fn of(directory: &Directory, caller: &Caller, place: (&str, u64)) -> Self {
+    /// Returns the keys of a caller's requests. `place` has the region and the time in milliseconds.
+    pub fn of(directory: &Directory, caller: &Caller, place: (&str, u64)) -> Self {
         let mut facts = Self::of_anybody(caller.source, place);
         if let Identity::Service { name, source_arn } = &caller.identity {
             facts.add("aws:principalisawsservice", "true");
             facts.add("aws:principalservicename", name.as_str());
             facts.add("aws:sourcearn", source_arn.as_str());
             facts.add("aws:sourceaccount", caller.account.as_str());
+            // The default policy of a topic admits alarms by this older key.
+            if name == "cloudwatch.amazonaws.com" {
+                facts.add("aws:sourceowner", caller.account.as_str());
+            }
             return facts;
         }
         let principal = caller.role_arn().unwrap_or_else(|| caller.arn());
@@ -244,6 +304,7 @@ impl Facts {
         }
         let none = SessionAttributes::default();
         let (kind, session) = match &caller.identity {
+            Identity::Anonymous => ("Anonymous", &none),
             Identity::Root | Identity::Service { .. } => ("Account", &none),
             Identity::User { name, .. } => {
                 facts.add("aws:username", name.as_str());
@@ -266,7 +327,13 @@ impl Facts {
 
     /// Adds one value of a key. A key with several values is added several times.
     pub fn add(&mut self, key: impl Into<Cow<'static, str>>, value: impl Into<String>) {
-        self.0.push((key.into(), value.into()));
+        self.0.push((key.into(), value.into().into()));
+    }
+
+    /// Declares that a key, or a prefix of keys, was evaluated. Without a value it is then absent, and not
+    /// unknown.
+    pub fn declare(&mut self, key: impl Into<Cow<'static, str>>) {
+        self.0.push((KNOWN.into(), key.into()));
     }
 
     /// Adds the key of a tag, such as `aws:requesttag/team`.
@@ -280,18 +347,25 @@ impl Facts {
         self.add("aws:tagkeys", tag);
     }
 
-    /// Adds the tags of the request's resource.
-    pub fn add_resource_tags(&mut self, of: &IamEntity) {
-        for (tag, value) in &of.tags {
+    /// Adds the tags of the request's resource. Some services have a second key of their own for them.
+    pub fn add_resource_tags(&mut self, service: &str, tags: &Tags) {
+        let own = format!("{service}:resourcetag");
+        for (tag, value) in tags {
             self.add_tag("aws:resourcetag", tag, value);
-            self.add_tag("iam:resourcetag", tag, value);
+            self.add_tag(&own, tag, value);
         }
+        self.declare(RESOURCE_TAGS);
+        self.declare(own + "/");
+    }
+
+    /// Returns the keys with their values.
+    pub fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.0.iter().map(|(key, value)| (&**key, &**value))
     }
 
     /// Returns the keys and values in the form that policies evaluate.
     pub fn context(&self) -> Vec<(&str, &str)> {
-        let all = self.0.iter();
-        all.map(|(key, value)| (&**key, value.as_str())).collect()
+        self.iter().collect()
     }
 }
 

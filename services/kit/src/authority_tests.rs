@@ -1,6 +1,6 @@
 //! Tests of decisions about callers, and of the condition keys of requests.
 
-use hearth_core::iam::{IamKind, PolicyVersion, Rights};
+use hearth_core::iam::{IamEntity, IamKind, PolicyVersion, Rights};
 use hearth_core::ids::UnixMs;
 
 use super::*;

@@ -23,6 +23,8 @@ pub struct Caller {
 /// The caller's identity within the account.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Identity {
+    /// No identity: an unsigned request, or work that a service has not given an identity yet.
+    Anonymous,
     /// The account itself, by the operator's credentials.
     Root,
     /// A user, by an access key or a session.
@@ -90,6 +92,14 @@ impl Caller {
         }
     }
 
+    /// Returns a caller without an identity, for work on the resources of an account.
+    pub fn anonymous(account: AccountId) -> Self {
+        Self {
+            identity: Identity::Anonymous,
+            ..Self::root(account)
+        }
+    }
+
     /// Returns the session in which a service uses a role.
     pub fn service_as(account: &AccountId, role: &IamEntity) -> Self {
         Self {
@@ -125,6 +135,7 @@ impl Caller {
     pub fn arn(&self) -> String {
         let account = self.account.as_str();
         match &self.identity {
+            Identity::Anonymous => "anonymous".to_owned(),
             Identity::Root => format!("arn:aws:iam::{account}:root"),
             Identity::User { name, path, .. } => format!("arn:aws:iam::{account}:user{path}{name}"),
             Identity::Role { name, session, .. } => {
@@ -152,7 +163,8 @@ impl Caller {
                 let account = self.account.as_str();
                 Some(format!("arn:aws:iam::{account}:role{path}{name}"))
             }
-            Identity::Root
+            Identity::Anonymous
+            | Identity::Root
             | Identity::User { .. }
             | Identity::Federated { .. }
             | Identity::Service { .. } => None,
@@ -162,6 +174,7 @@ impl Caller {
     /// Returns the user id in STS's form.
     pub fn user_id(&self) -> String {
         match &self.identity {
+            Identity::Anonymous => "anonymous".to_owned(),
             Identity::Root => self.account.as_str().to_owned(),
             Identity::User { id, .. } => id.clone(),
             Identity::Role { id, session, .. } => format!("{id}:{session}"),

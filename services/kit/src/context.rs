@@ -56,29 +56,6 @@ impl Context {
         &self.caller.account
     }
 
-    /// Returns the context of work that the owner of an account does, such as work by the clock.
-    #[must_use]
-    pub fn of_owner(&self, account: &AccountId) -> Self {
-        Self {
-            caller: Caller::root(account.clone()),
-            permissions: Permissions::all(),
-            ..self.clone()
-        }
-    }
-
-    /// Returns the context of work that a service does for one of the account's resources, such as a
-    /// topic. `service` is its name in policies: `sns.amazonaws.com`. The policies of the resources that
-    /// it uses must allow it.
-    #[must_use]
-    pub fn of_service(&self, service: &str, source_arn: &str) -> Self {
-        let caller = Caller::service(self.account(), service, source_arn);
-        Self {
-            permissions: self.platform.permissions(&caller),
-            caller,
-            ..self.clone()
-        }
-    }
-
     /// Whether a domain is one at which clients reach the cluster itself. No account may have it, since
     /// it would get the requests of the others.
     pub fn is_of_cluster(&self, domain: &str) -> bool {
@@ -126,6 +103,7 @@ impl Context {
         operation: &str,
         input: Value,
     ) -> Result<Map<String, Value>, Failure> {
+        self.check_identity()?;
         let input = match input {
             Value::Object(members) => members,
             _ => Map::new(),

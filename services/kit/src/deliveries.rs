@@ -133,7 +133,9 @@ impl Context {
             number: 1,
             age: Duration::ZERO,
         };
-        let (after, failure, is_refused) = match timed(self, deliver, &attempt).await {
+        // The first attempt has no more permissions than later ones.
+        let anonymous = self.of_owner(self.account());
+        let (after, failure, is_refused) = match timed(&anonymous, deliver, &attempt).await {
             Outcome::Done => return Ok(()),
             Outcome::Again { after } => (after, None, false),
             Outcome::Retry { after, reason } => (after, Some(reason), false),

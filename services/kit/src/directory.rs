@@ -18,16 +18,20 @@ pub struct Record {
     pub entity: IamEntity,
     /// The policies of an identity, or the effective version of a policy.
     pub policies: Vec<Policy>,
+    /// The name of each of these policies.
+    names: Vec<String>,
     /// The trust policy of a role.
     pub trust: Option<Policy>,
 }
 
 impl Record {
     fn new(entity: IamEntity) -> Self {
-        let own = entity.rights().into_iter().flat_map(|r| r.inline.values());
-        let default = entity.document().map(|version| &version.document);
-        let read = |document: &String| Policy::of_identity(document).ok();
-        let policies = own.chain(default).filter_map(read).collect();
+        let inline = entity.rights().into_iter().flat_map(|r| &r.inline);
+        let managed = entity.document().map(|one| (&entity.name, &one.document));
+        let read = |(name, document): (&String, &String)| {
+            Some((name.clone(), Policy::of_identity(document).ok()?))
+        };
+        let (names, policies) = inline.chain(managed).filter_map(read).unzip();
         let trust = match &entity.kind {
             IamKind::Role { trust, .. } => Policy::of_trust(trust).ok(),
             IamKind::User { .. } | IamKind::Group { .. } | IamKind::Policy { .. } => None,
@@ -35,8 +39,14 @@ impl Record {
         Self {
             entity,
             policies,
+            names,
             trust,
         }
+    }
+
+    /// Returns the policies with their names.
+    pub fn named_policies(&self) -> impl Iterator<Item = (&str, &Policy)> {
+        self.names.iter().map(String::as_str).zip(&self.policies)
     }
 }
 

@@ -12,6 +12,8 @@
 //!   IO.
 //! - [`page`]: pages of lists and their tokens.
 //! - [`Context::call`]: an operation of another service, for the same caller.
+//! - [`Context::assume_role`], [`Context::of_service`]: the identities of work without a caller.
+//! - [`Target`]: one message to the resource of an ARN.
 //! - [`Context::deliver`]: work that is done in the end, whatever machine is lost.
 //! - [`messages`]: the message log, for services that keep messages themselves.
 //! - [`Context::count`]: values for the metrics of CloudWatch.
@@ -22,7 +24,9 @@
 //! A service never reads a clock, draws a random number or opens a connection by itself.
 
 pub mod authority;
+mod authorization;
 mod caller;
+mod conditions;
 mod context;
 mod counters;
 pub mod deliveries;
@@ -31,6 +35,7 @@ mod documents;
 mod failure;
 mod front;
 mod journal;
+mod keys;
 mod memory;
 mod memory_log;
 pub mod messages;
@@ -40,16 +45,20 @@ mod parts;
 mod passed;
 mod permissions;
 mod platform;
+mod principals;
 mod sealed;
 mod sent;
 mod service;
 mod socket;
 mod steps;
+mod target;
 #[cfg(test)]
 mod tests;
 mod usage;
 
+pub use authorization::{Authorize, Checked, ReadTags, Resources, TagsFuture};
 pub use caller::{Caller, Identity, SessionPolicies};
+pub use conditions::{ConditionKeys, Tags};
 pub use context::{Asked, Context, timestamp, too_many_writers, unavailable};
 pub use counters::{Counted, Counters};
 pub use directory::{Directory, Record};
@@ -58,6 +67,7 @@ pub use failure::Failure;
 pub use front::{ClusterNames, Front, SentHead, Served, Signer, Streamed};
 pub use hearth_aws_protocol::wire::{Answer, Members};
 pub use hearth_aws_protocol::{ApiError as Error, ErrorCode};
+pub use keys::KeyUse;
 pub use memory::{Memory, run};
 pub use mirror::{Mark, Mirror, Update, Watched, WatchedKind};
 pub use parts::Parts;
@@ -65,8 +75,8 @@ pub use permissions::{Judge, Permissions, Question};
 pub use platform::{Call, Invocation, Invoked, Platform};
 pub use sent::Sent;
 pub use service::{
-    Authorize, Checked, Events, Kept, Opening, Resolve, Resolved, Resources, Running, Scope,
-    Service, Upkeep, Validate, Work, Working,
+    Events, Kept, Opening, Running, Scope, Service, Upkeep, Validate, Work, Working,
 };
 pub use socket::{Accept, Message, Socket, Talking};
+pub use target::{Target, TargetMessage};
 pub use usage::Unbilled;

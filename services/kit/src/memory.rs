@@ -12,6 +12,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 use hearth_aws_protocol::model::Operation;
+use hearth_core::Arn;
 use hearth_core::error::{Error, ErrorCode, Result};
 use hearth_core::iam::IamEntity;
 use hearth_core::ids::AccountId;
@@ -25,7 +26,7 @@ use crate::memory_log::Log;
 use crate::messages::Messages;
 use crate::{
     Asked, Call, Caller, Context, Counters, Directory, Failure, Invocation, Invoked, Members,
-    Mirror, New, Parts, Permissions, Plan, Platform, Service, Signer, WatchedKind,
+    Mirror, New, Parts, Permissions, Plan, Platform, Service, Signer, Tags, WatchedKind,
 };
 
 /// A function of a test: from payload to answer.
@@ -228,6 +229,30 @@ impl Platform for Memory {
         true
     }
 
+    /// Every role trusts every service, and may do everything.
+    fn assume_role(
+        &self,
+        account: &AccountId,
+        role: &str,
+        _: &str,
+        _: &str,
+    ) -> Option<(Caller, Permissions)> {
+        self.identity(account, role)
+    }
+
+    async fn tags(
+        &self,
+        owner: &Context,
+        arn: Arn<'_>,
+    ) -> std::result::Result<Option<Tags>, crate::Error> {
+        for service in &self.services {
+            if let Some(tags) = service.tags(owner, arn).await? {
+                return Ok(Some(tags));
+            }
+        }
+        Ok(None)
+    }
+
     async fn invoke(&self, invocation: Invocation<'_>, payload: Bytes) -> Result<Invoked> {
         let function_arn = invocation.function_arn;
         let functions = self
@@ -287,10 +312,11 @@ impl Platform for Memory {
 
     async fn send(
         &self,
-        _: &Context,
+        cx: &Context,
         service: &str,
         request: Request<Bytes>,
     ) -> std::result::Result<Response<Bytes>, Failure> {
+        cx.check_identity()?;
         self.ask_outside(service, request)
     }
 

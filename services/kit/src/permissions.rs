@@ -65,6 +65,21 @@ impl<F: Fn(&Question<'_>) -> Result<(), Error> + Send + Sync> Judge for F {
     }
 }
 
+struct NoPermissions;
+
+impl Judge for NoPermissions {
+    fn check(&self, question: &Question<'_>) -> Result<(), Error> {
+        let (action, resource) = (question.action, question.resource);
+        Err(Error::access_denied(format!(
+            "User: anonymous is not authorized to perform: {action} on resource: {resource}"
+        )))
+    }
+
+    fn is_let(&self, _: &Question<'_>) -> bool {
+        false
+    }
+}
+
 /// The permissions of a caller.
 #[derive(Clone)]
 pub struct Permissions(Arc<dyn Judge>);
@@ -73,6 +88,15 @@ impl Permissions {
     /// Returns the permissions of the account itself: everything in the account is allowed.
     pub fn all() -> Self {
         Self::decided_by(|_: &Question<'_>| Ok(()))
+    }
+
+    /// Returns permissions that allow nothing.
+    pub fn none() -> Self {
+        Self::decided_by(NoPermissions)
+    }
+
+    pub(crate) fn shared(judge: Arc<dyn Judge>) -> Self {
+        Self(judge)
     }
 
     /// Returns permissions that a judge decides on.

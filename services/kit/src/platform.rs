@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use hearth_core::Arn;
 use hearth_core::error::Result;
 use hearth_core::ids::AccountId;
 use hearth_core::store::{Conflict, DocumentQuery, Page, Transaction};
@@ -15,7 +16,7 @@ use serde_json::{Map, Value};
 use hearth_aws_protocol::model::Operation;
 
 use crate::messages::Messages;
-use crate::{Caller, Context, Error, Failure, Mirror, Parts, Permissions, Signer};
+use crate::{Caller, Context, Error, Failure, Mirror, Parts, Permissions, Signer, Tags};
 
 /// A cluster as services see it. Gateways implement this trait on the real cluster, and
 /// [`crate::Memory`] in memory.
@@ -44,6 +45,21 @@ pub trait Platform: Debug + Send + Sync {
 
     /// Whether a role exists and trusts a service, such as `lambda.amazonaws.com`.
     fn is_trusted(&self, account: &AccountId, role_arn: &str, service: &str) -> bool;
+
+    /// Returns the session in which a service uses a role for the resource `source_arn`. `None`: the
+    /// account has no such role, or the role does not trust the service.
+    fn assume_role(
+        &self,
+        account: &AccountId,
+        role_arn: &str,
+        service: &str,
+        source_arn: &str,
+    ) -> Option<(Caller, Permissions)>;
+
+    /// Returns the tags of a resource of any service, in the context of its owner. `None`: the
+    /// service does not know them.
+    async fn tags(&self, owner: &Context, arn: Arn<'_>)
+    -> std::result::Result<Option<Tags>, Error>;
 
     /// Invokes a function of the same account for a service, and waits for the answer. The
     /// function's resource policy must allow the service to invoke it.

@@ -11,8 +11,8 @@ use hearth_aws_protocol::codes;
 use hearth_aws_protocol::model::{Input, Model, Operation, Output};
 use hearth_aws_protocol::wire::{Answer, Members};
 use hearth_core::ids::AccountId;
-use serde_json::{Map, Value};
 
+use crate::authorization::{AccessRules, Resources};
 use crate::deliveries::Deliver;
 use crate::{Context, Error, Front, Parts, Watched, WatchedKind};
 
@@ -45,23 +45,6 @@ impl Scope<'_> {
     }
 }
 
-/// The function that names the resources of a request, by ARN. Its arguments are the scope, the
-/// operation and the members of the input. Policies are asked for each of the resources. An empty
-/// list stands for `*`.
-pub type Resources = fn(Scope<'_>, &str, &Map<String, Value>) -> Vec<String>;
-
-/// The function that completes an ARN with the part that only the store knows, such as a random
-/// ending.
-pub type Resolve = for<'a> fn(&'a Context, String) -> Resolved<'a>;
-/// The complete ARN.
-pub type Resolved<'a> = Pin<Box<dyn Future<Output = Result<String, Error>> + Send + 'a>>;
-
-/// The function that checks the permission for a request of a service with rules of its own. It
-/// replaces the question about each of the [`Resources`].
-pub type Authorize = for<'a> fn(&'a Context, &'static Operation, &'a Members) -> Checked<'a>;
-/// The end of that check.
-pub type Checked<'a> = Pin<Box<dyn Future<Output = Result<(), Error>> + Send + 'a>>;
-
 /// The function that checks the constraints of an input in the place of the model.
 pub type Validate = fn(&'static Operation, &Members) -> Result<(), Error>;
 
@@ -84,8 +67,6 @@ type Have = fn(Parts) -> Parts;
 /// The functions that a service has beside its handlers.
 #[derive(Clone, Copy, Default)]
 struct OwnWays {
-    resolve: Option<Resolve>,
-    authorize: Option<Authorize>,
     validate: Option<Validate>,
     upkeep: Option<Upkeep>,
     work: Option<Work>,
@@ -99,7 +80,7 @@ struct OwnWays {
 pub struct Service {
     /// The service as AWS's model has it.
     pub model: &'static Model,
-    resources: Resources,
+    pub(crate) access: AccessRules,
     handlers: BTreeMap<&'static str, Run>,
     /// The handlers with a streamed answer.
     streams: BTreeMap<&'static str, Open>,
@@ -168,7 +149,7 @@ impl Service {
     pub fn new(model: &'static Model, resources: Resources) -> Self {
         Self {
             model,
-            resources,
+            access: AccessRules::new(resources),
             handlers: BTreeMap::new(),
             streams: BTreeMap::new(),
             own: OwnWays::default(),
@@ -189,20 +170,6 @@ impl Service {
     /// Adds the parts of the service to those of a node.
     pub fn with_parts(&self, parts: Parts) -> Parts {
         self.parts.iter().fold(parts, |parts, have| have(parts))
-    }
-
-    /// Completes the ARNs of resources before policies are asked about them.
-    #[must_use]
-    pub fn resolving(mut self, resolve: Resolve) -> Self {
-        self.own.resolve = Some(resolve);
-        self
-    }
-
-    /// Checks permissions by rules of the service's own.
-    #[must_use]
-    pub fn authorizing(mut self, authorize: Authorize) -> Self {
-        self.own.authorize = Some(authorize);
-        self
     }
 
     /// Checks inputs by rules of the service's own.
@@ -377,51 +344,6 @@ impl Service {
             reasons.entry(*reason).or_default().push(*operation);
         }
         reasons
-    }
-
-    /// Checks that the caller may run an operation with these members.
-    ///
-    /// # Errors
-    /// The caller's policies do not allow it, or documents cannot be read.
-    pub async fn authorize(
-        &self,
-        cx: &Context,
-        operation: &'static Operation,
-        members: &Members,
-    ) -> Result<(), Error> {
-        if let Some(authorize) = self.own.authorize {
-            return authorize(cx, operation, members).await;
-        }
-        if cx.caller.is_root() {
-            return Ok(());
-        }
-        let action = format!("{}:{}", self.model.name, operation.name);
-        for arn in self.resources(cx, operation, members).await? {
-            cx.permissions.check(&action, &arn)?;
-        }
-        Ok(())
-    }
-
-    /// Returns the ARNs that policies are asked about, completed from the store.
-    ///
-    /// # Errors
-    /// The documents cannot be read.
-    pub async fn resources(
-        &self,
-        cx: &Context,
-        operation: &Operation,
-        members: &Members,
-    ) -> Result<Vec<String>, Error> {
-        let mut arns = (self.resources)(cx.scope(), operation.name, &members.named);
-        if arns.is_empty() {
-            arns.push("*".to_owned());
-        }
-        if let Some(resolve) = self.own.resolve {
-            for arn in &mut arns {
-                *arn = resolve(cx, std::mem::take(arn)).await?;
-            }
-        }
-        Ok(arns)
     }
 
     /// Does the work of an account that is due by the clock, if the service has any.

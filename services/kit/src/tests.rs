@@ -147,14 +147,38 @@ fn a_handler_is_called_by_the_name_of_its_operation() {
 #[test]
 fn resources_are_named_for_policies() {
     let (service, memory) = (service(), Memory::new(0));
-    let cx = memory.context(&"123456789012".parse().unwrap());
+    let mut cx = memory.context(&"123456789012".parse().unwrap());
+    let deny = |one: &crate::Question<'_>| Err(Error::access_denied(one.resource));
+    cx.permissions = crate::Permissions::decided_by(deny);
     let put = MODEL.operation("Put").unwrap();
     let of = |input: Value| {
         let members = input.as_object().unwrap().clone().into();
-        run(service.resources(&cx, put, &members)).unwrap()
+        let denied = run(service.authorize(&cx, put, &members));
+        [denied.unwrap_err().message().to_owned()]
     };
     assert_eq!(of(json!({"Name": "a"})), ["arn:123456789012:a"]);
     assert_eq!(of(json!({})), ["*"]);
+}
+
+#[test]
+fn an_anonymous_context_reads_documents_and_calls_nothing() {
+    let memory = Memory::serving(0, vec![service()], |_, _| http::Response::default());
+    let root = memory.context(&"123456789012".parse().unwrap());
+    let anonymous = root.of_owner(root.account());
+    let put = |cx: &Context| run(cx.call(MODEL.name, "Put", json!({"Name": "a"})));
+    assert_eq!(put(&anonymous).unwrap_err().code, "AccessDeniedException");
+    put(&root).unwrap();
+    assert!(run(anonymous.get::<Counter>("a")).unwrap().is_some());
+}
+
+#[test]
+fn a_service_linked_context_has_only_its_actions_on_its_resources() {
+    let root = Memory::new(0).context(&"123456789012".parse().unwrap());
+    let linked = root.service_linked("events.amazonaws.com", &["logs:Put*"], "group/a:*");
+    let may = |action, resource| linked.permissions.check(action, resource).is_ok();
+    assert!(may("logs:PutLogEvents", "group/a:stream"));
+    assert!(!may("logs:GetLogEvents", "group/a:stream"));
+    assert!(!may("logs:PutLogEvents", "group/b:stream"));
 }
 
 #[test]

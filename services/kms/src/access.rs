@@ -5,16 +5,42 @@ use std::sync::Arc;
 
 use hearth_aws_protocol::model::Operation;
 use hearth_aws_protocol::types::Blob;
-use hearth_core::policy::Policy;
-use hearth_kit::{Checked, Context, Error, Members, Question, Watched as _};
+use hearth_core::Arn;
+use hearth_core::policy::{KNOWN, Policy, RESOURCE_TAGS};
+use hearth_kit::{Checked, ConditionKeys, Context, Error, Members, Question, Watched as _};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use crate::address::{ALIAS, Address, MULTI_REGION};
-use crate::documents::{Key, KeyView};
+use crate::documents::{Alias, Key, KeyView};
 use crate::model::{GrantConstraints, codes};
 use crate::sealed::{Head, Pairs};
+use crate::specs::SYMMETRIC;
+use crate::usable::ignores_ciphertext;
 use crate::{grants, usable};
+
+/// The keys whose values are in the request, and those that [`facts`] evaluates.
+pub(crate) const KEYS: ConditionKeys = &[
+    (
+        "kms:bypasspolicylockoutsafetycheck",
+        "BypassPolicyLockoutSafetyCheck",
+    ),
+    ("kms:datakeypairspec", "KeyPairSpec"),
+    ("kms:encryptioncontext:", ""),
+    ("kms:encryptioncontextkeys", ""),
+    ("kms:expirationmodel", "ExpirationModel"),
+    ("kms:granteeprincipal", "GranteePrincipal"),
+    ("kms:grantisforawsresource", ""),
+    ("kms:grantoperations", "Operations"),
+    ("kms:keyagreementalgorithm", "KeyAgreementAlgorithm"),
+    ("kms:macalgorithm", "MacAlgorithm"),
+    ("kms:requestalias", ""),
+    ("kms:retiringprincipal", "RetiringPrincipal"),
+    ("kms:signingalgorithm", "SigningAlgorithm"),
+    ("kms:viaservice", ""),
+    ("kms:wrappingalgorithm", "WrappingAlgorithm"),
+    ("kms:wrappingkeyspec", "WrappingKeySpec"),
+];
 
 /// A permission for a key that a request needs.
 #[derive(Debug)]
@@ -41,7 +67,7 @@ pub(crate) fn authorize<'a>(
         let action = format!("kms:{name}");
         match name {
             "CreateKey" | "GenerateRandom" | "ListAliases" | "ListKeys" | "ListRetirableGrants" => {
-                return cx.permissions.check(&action, "*");
+                return cx.check_operation("kms", operation, members, &[]);
             }
             "CreateAlias" | "UpdateAlias" | "DeleteAlias" => {
                 let alias = text(members, "AliasName").unwrap_or_default();
@@ -73,7 +99,7 @@ async fn named(cx: &Context, name: Option<&str>) -> Result<Option<Address>, Erro
     let Some(name) = name else {
         return Ok(None);
     };
-    let account = name.split(':').nth(4);
+    let account = Arn::parse(name).map(|arn| arn.account);
     let is_own = account.is_none_or(|account| account == cx.account().as_str());
     if cx.caller.is_root() && is_own {
         return Ok(None);
@@ -88,7 +114,9 @@ async fn source(cx: &Context, members: &Members, prefix: &str) -> Result<Option<
     let owner = Head::read(&blob).map(|(head, _)| head.account);
     let is_own = owner.is_none_or(|owner| owner == *cx.account());
     let key_id = member("KeyId");
-    if cx.caller.is_root() && is_own {
+    let modifiers: Vec<String> = read(members, "DryRunModifiers");
+    let is_dry_run = prefix.is_empty() && ignores_ciphertext(read(members, "DryRun"), &modifiers);
+    if is_dry_run || cx.caller.is_root() && is_own {
         return named(cx, key_id).await;
     }
     let algorithm = member("EncryptionAlgorithm");
@@ -187,6 +215,19 @@ fn facts(cx: &Context, needed: &Needed, view: &KeyView) -> Vec<(String, String)>
         facts.push((of, value.clone()));
         facts.push(("kms:encryptioncontextkeys".to_owned(), name.clone()));
     }
+    let aliases = cx
+        .platform
+        .mirror()
+        .all::<Alias>(needed.address.home.account(), "");
+    let aliases = aliases
+        .into_iter()
+        .filter(|(_, alias)| alias.key_id == needed.address.id);
+    facts.extend(aliases.map(|(name, _)| ("kms:resourcealiases".to_owned(), name)));
+    if key.spec.name() == SYMMETRIC {
+        facts.push(("kms:encryptionalgorithm".to_owned(), SYMMETRIC.to_owned()));
+    }
+    let known = [RESOURCE_TAGS, "kms:resourcealiases"];
+    facts.extend(known.map(|key| (KNOWN.to_owned(), key.to_owned())));
     let tags = view.tags.iter();
     facts.extend(tags.map(|(tag, value)| {
         let name = format!("aws:resourcetag/{}", tag.to_ascii_lowercase());

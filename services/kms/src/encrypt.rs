@@ -12,7 +12,7 @@ use crate::model::{
 };
 use crate::sealed::Pairs;
 use crate::specs::{ENCRYPT, Kind, SYMMETRIC, Spec};
-use crate::usable::{Encrypted, Usable, check_dry_run, check_recipient};
+use crate::usable::{Encrypted, Usable, check_dry_run, check_recipient, ignores_ciphertext};
 use crate::{invalid, material, unsupported};
 
 pub(crate) async fn encrypt(cx: &Context, input: EncryptRequest) -> Result<EncryptResponse, Error> {
@@ -32,6 +32,10 @@ pub(crate) async fn encrypt(cx: &Context, input: EncryptRequest) -> Result<Encry
 
 pub(crate) async fn decrypt(cx: &Context, input: DecryptRequest) -> Result<DecryptResponse, Error> {
     check_recipient(input.recipient.as_ref())?;
+    if ignores_ciphertext(input.dry_run, &input.dry_run_modifiers.unwrap_or_default()) {
+        Usable::of(cx, input.key_id.as_deref(), ENCRYPT, "Decrypt").await?;
+        check_dry_run(input.dry_run)?;
+    }
     let encrypted = Encrypted {
         key_id: input.key_id,
         algorithm: input.encryption_algorithm,

@@ -44,6 +44,11 @@ static MODEL: LazyLock<Model> = LazyLock::new(|| Model::read(include_str!("../mo
 pub fn service() -> Service {
     Service::new(&MODEL, |_, _, _| Vec::new())
         .authorizing(access::authorize)
+        .with_keys(access::KEYS)
+        .tagged(|cx, arn| match arn.typed() {
+            ("key", id) => Box::pin(cx.tags::<documents::Key>(id)),
+            _ => Box::pin(async { Ok(Some(hearth_kit::Tags::new())) }),
+        })
         .every_few_minutes(|cx| Box::pin(states::keep_up(cx)))
         .watching::<documents::Key>()
         .watching::<documents::Alias>()

@@ -48,6 +48,11 @@ pub(crate) fn check_dry_run(dry_run: Option<bool>) -> Result<(), Error> {
     }
 }
 
+/// Whether a dry run of `Decrypt` checks only the key and the permission to use it.
+pub(crate) fn ignores_ciphertext(dry_run: Option<bool>, modifiers: &[String]) -> bool {
+    dry_run == Some(true) && modifiers.iter().any(|one| one == "IGNORE_CIPHERTEXT")
+}
+
 /// Refuses requests whose answer is for an enclave alone.
 pub(crate) fn check_recipient(recipient: Option<&RecipientInfo>) -> Result<(), Error> {
     match recipient {

@@ -4,17 +4,18 @@
 
 use hearth_aws_protocol::ApiError;
 use hearth_aws_protocol::model::Operation;
+use hearth_core::Arn;
 use hearth_core::attached::LATEST;
 use hearth_core::error::{Error, ErrorCode};
-use hearth_core::iam::LAMBDA_SERVICE;
 use hearth_core::layer::LayerArn;
 use hearth_core::name::{FunctionRef, Scope};
+use hearth_kit::authority::Facts;
 use hearth_kit::{Checked, Context, Identity, Members as Input, Question};
 use hearth_routing::{FunctionKey, Record};
 use serde_json::Value;
-use std::borrow::Cow;
 use std::sync::Arc;
 
+use crate::conditions;
 use crate::errors::api_error;
 use crate::part::lambda;
 
@@ -71,10 +72,10 @@ pub(crate) fn authorize<'a>(
             crate::check(operation, input)?;
             Err(api_error(error))
         })?;
-        check(cx, operation.name, function.as_ref(), members)?;
+        let facts = conditions::stored_keys(cx, operation.name, function.as_ref(), members).await?;
+        check(cx, operation.name, function.as_ref(), members, &facts)?;
         match foreign {
             Some(function) if !is_invocation(operation.name) => {
-                let facts = facts(members);
                 check_foreign(cx, &function, operation.name, &facts.context())
             }
             Some(_) | None => Ok(()),
@@ -104,6 +105,7 @@ fn check(
     operation: &str,
     function: Option<&FunctionRef>,
     members: &Members,
+    facts: &Facts,
 ) -> Result<(), ApiError> {
     let record = function.and_then(|function| record(cx, function));
     let policy = record.as_ref().zip(function);
@@ -112,7 +114,6 @@ fn check(
         region: cx.region.to_string(),
         account: cx.account().clone(),
     };
-    let facts = facts(members);
     let question = Question {
         action: &format!("lambda:{}", action(operation)),
         resource: &resource(&scope, function, members),
@@ -125,12 +126,7 @@ fn check(
         let action = "lambda:TagResource";
         cx.permissions.ask(&Question { action, ..question })?;
     }
-    passed(members).try_for_each(|(action, resource)| {
-        cx.permissions.ask(&Question {
-            context: &[("iam:passedtoservice", LAMBDA_SERVICE)],
-            ..Question::new(action, &resource)
-        })
-    })
+    passed(members).try_for_each(|(action, resource)| cx.permissions.check(action, &resource))
 }
 
 fn record(cx: &Context, function: &FunctionRef) -> Option<Arc<Record>> {
@@ -190,43 +186,33 @@ pub(crate) fn check_tags(cx: &Context, function: &FunctionRef) -> Result<(), Api
         ..function.clone()
     };
     let is_own = function.account == *cx.account();
-    if !is_own {
-        check_foreign(cx, &function, action, &[])?;
-    }
     let record = record(cx, &function);
+    let mut facts = Facts::default();
+    if let Some(record) = &record {
+        facts.add_resource_tags("lambda", record.tags());
+    }
+    let context = &facts.context();
+    if !is_own {
+        check_foreign(cx, &function, action, context)?;
+    }
     cx.permissions.ask(&Question {
+        context,
         policy: record.as_ref().and_then(|record| record.policy(None)),
         is_own,
         ..Question::new("lambda:ListTags", &function.arn(&cx.region))
     })
 }
 
-/// The condition keys of a request and their values. Names are in lower case.
-#[derive(Debug, Default)]
-struct Facts(Vec<(Cow<'static, str>, String)>);
-
-impl Facts {
-    fn add(&mut self, key: impl Into<Cow<'static, str>>, value: &str) {
-        self.0.push((key.into(), value.to_owned()));
-    }
-
-    fn context(&self) -> Vec<(&str, &str)> {
-        let all = self.0.iter();
-        all.map(|(key, value)| (&**key, value.as_str())).collect()
-    }
-}
-
-/// Whether a new function is to have tags: "Grant this permission to anyone who needs to call
+/// Whether a new resource is to have tags: "Grant this permission to anyone who needs to call
 /// `TagResource` or perform a tag on create."
 fn is_tagged(operation: &str, members: &Members) -> bool {
     let tags = members.get("Tags").and_then(Value::as_object);
-    operation == "CreateFunction" && tags.is_some_and(|tags| !tags.is_empty())
+    operation.starts_with("Create") && tags.is_some_and(|tags| !tags.is_empty())
 }
 
-/// Returns the resources that a request passes to Lambda, with the action that each needs.
+/// Returns the resources beside roles that a request passes to Lambda, with the action that each needs.
 fn passed(members: &Members) -> impl Iterator<Item = (&'static str, String)> {
     let within = |name: &str, inner: &str| members.get(name)?.get(inner);
-    let operator = within("PermissionsConfig", "CapacityProviderOperatorRoleArn");
     let provider = within(
         "CapacityProviderConfig",
         "LambdaManagedInstancesCapacityProviderConfig",
@@ -234,34 +220,10 @@ fn passed(members: &Members) -> impl Iterator<Item = (&'static str, String)> {
     let provider = provider.and_then(|config| config.get("CapacityProviderArn"));
     let layers = members.get("Layers").and_then(Value::as_array);
     let layers = layers.into_iter().flatten();
-    let all = [
-        ("iam:PassRole", members.get("Role")),
-        ("iam:PassRole", operator),
-        ("lambda:PassCapacityProvider", provider),
-    ];
-    all.into_iter()
+    [("lambda:PassCapacityProvider", provider)]
+        .into_iter()
         .chain(layers.map(|layer| ("lambda:GetLayerVersion", Some(layer))))
         .filter_map(|(action, arn)| Some((action, as_read(arn?.as_str()?))))
-}
-
-/// Returns the condition keys of the request itself.
-fn facts(members: &Members) -> Facts {
-    let mut facts = Facts::default();
-    let auth = text(members, "AuthType").or_else(|| text(members, "FunctionUrlAuthType"));
-    if let Some(auth) = auth {
-        facts.add("lambda:functionurlauthtype", auth);
-    }
-    let tags = members.get("Tags").and_then(Value::as_object);
-    for (tag, value) in tags.into_iter().flatten() {
-        let key = format!("aws:requesttag/{}", tag.to_ascii_lowercase());
-        facts.add(key, value.as_str().unwrap_or_default());
-        facts.add("aws:tagkeys", tag);
-    }
-    let keys = members.get("TagKeys").and_then(Value::as_array);
-    for key in keys.into_iter().flatten().filter_map(Value::as_str) {
-        facts.add("aws:tagkeys", key);
-    }
-    facts
 }
 
 type Members = serde_json::Map<String, Value>;
@@ -286,7 +248,7 @@ fn named(scope: &Scope, members: &Members) -> Result<Option<FunctionRef>, Error>
     let named = text(members, "FunctionName");
     let named = named.map(|name| FunctionRef::resolve(name, qualifier, scope));
     let tagged = text(members, "Resource")
-        .filter(|arn| arn.split(':').nth(5).is_none_or(|kind| kind == "function"));
+        .filter(|arn| Arn::parse(arn).is_none_or(|arn| matches!(arn.typed().0, "function" | "")));
     let arn = text(members, "ResourceArn").or(tagged);
     let by_arn = || FunctionRef::resolve(arn?, qualifier, scope).ok();
     Ok(named.transpose()?.or_else(by_arn))
@@ -352,10 +314,11 @@ fn as_read(arn: &str) -> String {
     if let Ok(layer) = arn.parse::<LayerArn>() {
         return layer.to_string();
     }
-    let parts = arn
-        .strip_prefix("arn:")
-        .and_then(|rest| rest.split_once(':'));
-    parts.map_or_else(|| arn.to_owned(), |(_, rest)| format!("arn:aws:{rest}"))
+    let in_aws = |arn| Arn {
+        partition: "aws",
+        ..arn
+    };
+    Arn::parse(arn).map_or_else(|| arn.to_owned(), |arn| in_aws(arn).to_string())
 }
 
 #[cfg(test)]
@@ -446,15 +409,11 @@ mod tests {
     }
 
     #[test]
-    fn roles_and_layers_of_a_function_are_asked_for_too() {
+    fn layers_of_a_function_are_asked_for_too() {
         let layer = "lambda:r:000000000000:layer:l:1";
-        let asked =
-            json!({"Role": "arn:aws:iam::1:role/r", "Layers": [format!("arn:aws-cn:{layer}")]});
+        let asked = json!({"Layers": [format!("arn:aws-cn:{layer}")]});
         let members = members(&asked);
-        let expected = [
-            ("iam:PassRole", "arn:aws:iam::1:role/r".to_owned()),
-            ("lambda:GetLayerVersion", format!("arn:aws:{layer}")),
-        ];
+        let expected = [("lambda:GetLayerVersion", format!("arn:aws:{layer}"))];
         assert_eq!(passed(&members).collect::<Vec<_>>(), expected);
     }
 

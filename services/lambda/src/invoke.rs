@@ -16,6 +16,7 @@ use hearth_core::limits::{
 };
 use hearth_core::lineage;
 use hearth_core::tenant::{self, TenantId};
+use hearth_kit::authority::Facts;
 use hearth_kit::{Context, Question};
 use hearth_routing::{Entry, InvokeCall, InvokeOutcome, NewEvent, Record, not_found, or_empty};
 use serde::de::IgnoredAny;
@@ -246,12 +247,15 @@ pub async fn prepare(lambda: &Lambda, invocation: Invocation<'_>) -> Result<Invo
     // A caller that may not invoke another account's function does not learn whether the function
     // exists.
     let is_let = |record: &Record| {
+        let mut facts = Facts::default();
+        facts.declare("lambda:");
+        facts.add_resource_tags("lambda", record.tags());
         caller.is_let(&Question {
             action: ACTION,
             resource: &function.arn(region),
             policy: record.policy(function.qualifier.as_ref()),
             is_own: false,
-            context: &[],
+            context: &facts.context(),
         })
     };
     let is_own = function.account == *caller.account() && caller.is_owner();

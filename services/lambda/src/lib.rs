@@ -14,6 +14,7 @@ mod authority;
 mod code;
 mod code_source;
 mod concurrency;
+mod conditions;
 mod configuration;
 mod control;
 mod documents;
@@ -90,6 +91,8 @@ static INVOKE: LazyLock<&'static AwsOperation> = LazyLock::new(|| {
 pub fn service() -> Service {
     let service = Service::new(&MODEL, |_, _, _| Vec::new())
         .authorizing(authority::authorize)
+        .with_keys(conditions::KEYS)
+        .tagged(conditions::tags)
         .validating(check)
         .having::<durable::Lately>()
         .working(durable::work)

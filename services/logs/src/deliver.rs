@@ -11,7 +11,7 @@ use flate2::write::GzEncoder;
 use hearth_aws_protocol::ApiError;
 use hearth_core::store::Body;
 use hearth_kit::deliveries::{Attempt, Delivering, Delivery, Outcome};
-use hearth_kit::{Context, Failure};
+use hearth_kit::{Context, Failure, TargetMessage};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
@@ -146,57 +146,28 @@ pub(super) fn attempt<'a>(cx: &'a Context, attempt: &'a Attempt) -> Delivering<'
 }
 
 /// Returns the context of a role that trusts this service.
-pub(super) fn as_role(cx: &Context, role: Option<&str>) -> Result<Context, Failure> {
+fn as_role(cx: &Context, role: Option<&str>, source: &str) -> Result<Context, Failure> {
     let role = role.unwrap_or_default();
-    let platform = &cx.platform;
-    let regional = format!("logs.{}.amazonaws.com", cx.region);
-    let mut principals = [PRINCIPAL, regional.as_str()].into_iter();
-    let is_trusted = principals.any(|name| platform.is_trusted(cx.account(), role, name));
-    let identity = platform.identity(cx.account(), role);
-    let Some((caller, permissions)) = identity.filter(|_| is_trusted) else {
-        let text = format!("No role {role} trusts {PRINCIPAL}.");
-        return Err(Failure::new("AccessDeniedException", text, 403));
-    };
-    Ok(Context {
-        caller,
-        permissions,
-        ..cx.clone()
-    })
+    let regional = || cx.assume_role(role, &format!("logs.{}.amazonaws.com", cx.region), source);
+    cx.assume_role(role, PRINCIPAL, source)
+        .or_else(|_| regional())
 }
 
 async fn send(cx: &Context, owed: &Owed, content: &[u8]) -> Result<(), Failure> {
+    let source = owed.source(cx);
     let (cx, target) = destinations::resolve(cx, &owed.target).await?;
-    let data = STANDARD.encode(content);
-    match target.service() {
-        "lambda" => {
-            let event = json!({ "awslogs": { "data": data } });
-            let input = json!({
-                "FunctionName": target.arn,
-                "InvocationType": "Event",
-                "Payload": event.to_string(),
-            });
-            let service = cx.of_service(PRINCIPAL, &owed.source(&cx));
-            service.call("lambda", "Invoke", input).await.map(drop)
-        }
-        "kinesis" => {
-            let input = json!({
-                "StreamName": target.name(), "Data": data, "PartitionKey": owed.key,
-            });
-            let cx = as_role(&cx, target.role.as_deref())?;
-            cx.call("kinesis", "PutRecord", input).await.map(drop)
-        }
-        "firehose" => {
-            let input = json!({
-                "DeliveryStreamName": target.name(), "Record": { "Data": data },
-            });
-            let cx = as_role(&cx, target.role.as_deref())?;
-            cx.call("firehose", "PutRecord", input).await.map(drop)
-        }
-        other => {
-            let text = format!("Hearth brings no log events to the service {other}.");
-            Err(Failure::new("InvalidParameterException", text, 400))
-        }
+    let receiver = hearth_kit::Target::new(&target.arn);
+    if target.service() == "lambda" {
+        let event = json!({ "awslogs": { "data": STANDARD.encode(content) } }).to_string();
+        return receiver
+            .send_as(&cx, PRINCIPAL, &source, TargetMessage::new(&event))
+            .await;
     }
+    let mut message = TargetMessage::new(content);
+    message.key = Some(&owed.key);
+    receiver
+        .send(&as_role(&cx, target.role.as_deref(), &source)?, message)
+        .await
 }
 
 /// Checks that a target takes log events. A function is only asked for the permission. A stream gets

@@ -65,10 +65,6 @@ pub(super) async fn put(
             "Destination target must be a Kinesis data stream or a Firehose delivery stream of this account.",
         ));
     }
-    cx.permissions.ask(&Question {
-        context: &[("iam:passedtoservice", "logs.amazonaws.com")],
-        ..Question::new("iam:PassRole", target.role.as_deref().unwrap_or_default())
-    })?;
     let owed = Owed {
         group: String::new(),
         target: target.clone(),

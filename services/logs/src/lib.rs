@@ -62,6 +62,8 @@ static MODEL: LazyLock<Model> = LazyLock::new(|| {
 /// [`LogReaders`].
 pub fn service() -> Service {
     let service = Service::new(&MODEL, resources::resources)
+        .authorizing(resources::authorize)
+        .tagged(resources::tags)
         .validating(validate)
         .on(groups::create)
         .on(groups::delete)

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use crate::codes;
 use hearth_aws_protocol::ApiError;
+use hearth_core::policy::{Effect, Statement};
 use hearth_core::store::Stored;
 use hearth_kit::{Context, Found, New, page, too_many_writers};
 use serde::{Deserialize, Serialize};
@@ -55,6 +56,19 @@ pub(super) async fn put(
         serde_json::from_str(&text).ok();
     if parsed.is_none_or(|policy| !policy.contains_key("Statement")) {
         return Err(invalid("Invalid resource policy"));
+    }
+    // These policies let services write. Hearth checks the caller who configures the service instead.
+    let statements =
+        serde_json::from_str::<hearth_core::policy::Policy>(&text).map(|one| one.statement);
+    let denies = |one: &Statement| one.effect == Effect::Deny;
+    if statements
+        .map_err(|_| invalid("Invalid resource policy"))?
+        .iter()
+        .any(denies)
+    {
+        return Err(invalid(
+            "Hearth does not enforce Deny statements in resource policies of CloudWatch Logs. Deny the action in identity-based policies.",
+        ));
     }
     let policy = Policy {
         text,

@@ -205,6 +205,14 @@ pub(super) async fn ended(cx: &Context, id: &str, status: Status) {
     drop(noted.await);
 }
 
+/// Returns the groups that a query reads. An unknown query has none.
+pub(super) async fn groups_of(cx: &Context, id: &str) -> Result<Vec<GroupName>, ApiError> {
+    let known = cx.get::<Known>(id).await?;
+    Ok(known
+        .map(|known| known.value.asked.groups)
+        .unwrap_or_default())
+}
+
 pub(super) async fn results(
     cx: &Context,
     input: GetQueryResultsRequest,

@@ -1,7 +1,14 @@
 //! The resources that policies are asked about: the ARN of the operation's group or stream.
 
-use hearth_kit::Scope;
+use hearth_aws_protocol::model::Operation;
+use hearth_core::Arn;
+use hearth_core::logs::LogGroup;
+use hearth_kit::{Checked, Context, Members, Scope, Tags, TagsFuture};
 use serde_json::{Map, Value};
+
+use crate::destinations::Destination;
+use crate::vended::DeliveryDestination;
+use crate::{queries, searches};
 
 /// The operations about no resource.
 const WHOLE: [&str; 11] = [
@@ -18,6 +25,49 @@ const WHOLE: [&str; 11] = [
     "TestMetricFilter",
 ];
 
+/// Checks that the caller may run an operation. Queries and their results are authorized for the groups
+/// that they read.
+pub(super) fn authorize<'a>(
+    cx: &'a Context,
+    operation: &'static Operation,
+    members: &'a Members,
+) -> Checked<'a> {
+    Box::pin(async move {
+        if cx.caller.is_root() {
+            return Ok(());
+        }
+        let text = |name: &str| members.named.get(name).and_then(Value::as_str);
+        let groups = match (text("queryId"), text("logRecordPointer")) {
+            (Some(id), _) => queries::groups_of(cx, id).await?,
+            (_, Some(pointer)) => Vec::from_iter(searches::pointed(pointer).map(|(name, _)| name)),
+            _ => Vec::new(),
+        };
+        let arn = |group| cx.arn("logs", &format!("log-group:{group}:*"));
+        let mut arns: Vec<_> = groups.iter().map(arn).collect();
+        arns.extend(resources(cx.scope(), operation.name, &members.named));
+        cx.check_operation("logs", operation, members, &arns)
+    })
+}
+
+/// Returns the tags of a resource. A stream has those of its group.
+pub(super) fn tags<'a>(cx: &'a Context, arn: Arn<'a>) -> TagsFuture<'a> {
+    Box::pin(async move {
+        match arn.typed() {
+            ("log-group", rest) => {
+                let found = cx
+                    .get::<LogGroup>(rest.split(':').next().unwrap_or(rest))
+                    .await?;
+                Ok(Some(
+                    found.map(|found| found.value.tags).unwrap_or_default(),
+                ))
+            }
+            ("destination", name) => cx.tags::<Destination>(name).await,
+            ("delivery-destination", name) => cx.tags::<DeliveryDestination>(name).await,
+            _ => Ok(Some(Tags::new())),
+        }
+    })
+}
+
 /// Returns the ARNs of the operation's resources. "Use [the] version [with `:*`] to refer to the
 /// ARN in IAM policies when specifying permissions for all API actions except TagResource,
 /// UntagResource, and ListTagsForResource."
@@ -33,13 +83,13 @@ pub(super) fn resources(
         "TagResource" | "UntagResource" | "ListTagsForResource"
     ) {
         let arn = text("resourceArn").unwrap_or_default();
-        return vec![arn.strip_suffix(":*").unwrap_or(arn).to_owned()];
+        // Handlers find the resource by its name alone.
+        let resource = Arn::parts(arn.strip_suffix(":*").unwrap_or(arn)).resource;
+        return vec![scope.arn("logs", resource)];
     }
-    let plain = |named: &str| {
-        if named.starts_with("arn:") {
-            return named.to_owned();
-        }
-        scope.arn("logs", &format!("log-group:{named}"))
+    let plain = |named: &str| match Arn::parse(named) {
+        Some(arn) => scope.arn("logs", arn.resource.trim_end_matches(":*")),
+        None => scope.arn("logs", &format!("log-group:{named}")),
     };
     let is_delivery = operation.contains("Delivery") || operation.contains("Deliveries");
     match operation {

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use hearth_aws_protocol::{ApiError, codes as shared};
 use hearth_core::logs::{GroupName, Pattern};
 use hearth_core::store::Stored;
-use hearth_kit::{Context, Found, New, Question, Watched, page, too_many_writers};
+use hearth_kit::{Context, Found, New, Watched, page, too_many_writers};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
@@ -96,7 +96,8 @@ pub(super) async fn check_loop(
         return Ok(());
     }
     let input = json!({ "FunctionName": target.arn });
-    let owner = cx.of_owner(cx.account());
+    let actions = &["lambda:GetFunctionConfiguration"];
+    let owner = cx.service_linked("logs.amazonaws.com", actions, "*");
     // The test message finds out about a missing function.
     let found = owner
         .call("lambda", "GetFunctionConfiguration", input)
@@ -147,12 +148,6 @@ pub(super) async fn put(cx: &Context, input: PutSubscriptionFilterRequest) -> Re
     group.check(cx).await?;
     let filter = input.filter_name.unwrap_or_default();
     let document = format!("{}:{filter}", group.name);
-    if let Some(role) = &target.role {
-        cx.permissions.ask(&Question {
-            context: &[("iam:passedtoservice", "logs.amazonaws.com")],
-            ..Question::new("iam:PassRole", role)
-        })?;
-    }
     if target.service() == "logs" {
         destinations::check_subscriber(cx, &target).await?;
     }

@@ -41,6 +41,7 @@ const PRINCIPAL: &str = "pipes.amazonaws.com";
 /// Returns the service with its operations and their handlers.
 pub fn service() -> Service {
     Service::new(&MODEL, resources)
+        .tagged(|cx, arn| Box::pin(cx.tags::<hearth_core::mapping::Pipe>(arn.typed().1)))
         .on(pipes::create_pipe)
         .on_each(&["UpdatePipe"], pipes::update_pipe)
         .on(pipes::describe_pipe)

@@ -2,9 +2,10 @@
 //! Source:
 //! <https://docs.aws.amazon.com/eventbridge/latest/userguide/eb-pipes-batching-concurrency.html>.
 
+use hearth_core::Arn;
 use hearth_core::ids::timestamp;
 use hearth_core::mapping::Pipe;
-use hearth_kit::{Context, Failure};
+use hearth_kit::{Context, Failure, Target, TargetMessage};
 use serde_json::{Value, json};
 
 use crate::documents::Settings;
@@ -35,7 +36,7 @@ pub async fn pass(cx: &Context, pipe: &Pipe, batch: &[u8]) -> Result<String, Fai
 }
 
 async fn carry(cx: &Context, facts: &Facts<'_>, batch: &[u8]) -> Result<String, Failure> {
-    let role = as_role(cx, &facts.pipe.role)?;
+    let role = cx.assume_role(&facts.pipe.role, crate::PRINCIPAL, &facts.pipe.arn)?;
     let events = events(batch);
     let values = enrich(&role, facts, &events).await?;
     let parameters = facts.settings.target_parameters.as_ref();
@@ -70,19 +71,6 @@ fn again(events: &[Event], is_enriched: bool, failed: &Failed) -> String {
     }
 }
 
-/// Returns the context of the pipe's role.
-fn as_role(cx: &Context, role: &str) -> Result<Context, Failure> {
-    let (caller, permissions) = cx.platform.identity(cx.account(), role).ok_or_else(|| {
-        let text = format!("The role {role} does not exist.");
-        Failure::new("AccessDeniedException", text, 403)
-    })?;
-    Ok(Context {
-        caller,
-        permissions,
-        ..cx.clone()
-    })
-}
-
 /// Returns the events for the target: those of the source, or the answer of the enrichment.
 async fn enrich(cx: &Context, facts: &Facts<'_>, events: &[Event]) -> Result<Vec<Value>, Failure> {
     let values = events.iter().map(|event| event.value.clone());
@@ -96,7 +84,7 @@ async fn enrich(cx: &Context, facts: &Facts<'_>, events: &[Event]) -> Result<Vec
         Ok::<_, Failure>(Sent { event, input })
     });
     let sent = sent.collect::<Result<Vec<_>, _>>()?;
-    if arn.split(':').nth(2) == Some("lambda") {
+    if Arn::parts(arn).service == "lambda" {
         let payload = target::array(sent.iter().map(|one| one.input.as_str()));
         return Ok(items(target::invoke(cx, arn, payload).await?));
     }
@@ -127,15 +115,6 @@ async fn log(cx: &Context, facts: &Facts<'_>, failure: &Failure) -> Result<(), F
     let Some(group) = log.and_then(|log| log.group.as_deref()) else {
         return Ok(());
     };
-    let group = group.splitn(7, ':').nth(6).unwrap_or_default();
-    let mut input = json!({
-        "logGroupName": group.trim_end_matches(":*"),
-        "logStreamName": facts.pipe.name(),
-    });
-    match cx.call("logs", "CreateLogStream", input.clone()).await {
-        Err(failure) if !failure.is_taken() => return Err(failure),
-        _ => {}
-    }
     let message = json!({
         "resourceArn": facts.pipe.arn,
         "timestamp": facts.unix_ms,
@@ -144,7 +123,8 @@ async fn log(cx: &Context, facts: &Facts<'_>, failure: &Failure) -> Result<(), F
         "logLevel": "ERROR",
         "error": {"httpStatusCode": failure.status, "message": failure.to_string()},
     });
-    let event = json!({"timestamp": facts.unix_ms, "message": message.to_string()});
-    input["logEvents"] = json!([event]);
-    cx.call("logs", "PutLogEvents", input).await.map(drop)
+    let line = message.to_string();
+    let mut message = TargetMessage::new(&line);
+    message.key = Some(facts.pipe.name());
+    Target::new(group).send(cx, message).await
 }

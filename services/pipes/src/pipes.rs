@@ -4,7 +4,7 @@
 use hearth_core::mapping::stream::{Progress, SOURCE};
 use hearth_core::mapping::{Mapping, Pipe, SourceKind};
 use hearth_kit::{
-    Answer, Context, Error, Found, Members, New, Question, Running, timestamp, too_many_writers,
+    Answer, Context, Error, Found, Members, New, Running, timestamp, too_many_writers,
 };
 use serde_json::Value;
 
@@ -86,14 +86,8 @@ fn made(
     settings: &Settings,
     is_running: bool,
 ) -> Result<Pipe, Error> {
-    if !cx.platform.is_trusted(cx.account(), role, PRINCIPAL) {
-        let text = format!("The role {role} does not exist or does not trust {PRINCIPAL}.");
-        return Err(invalid(text));
-    }
-    cx.permissions.ask(&Question {
-        context: &[("iam:passedtoservice", PRINCIPAL)],
-        ..Question::new("iam:PassRole", role)
-    })?;
+    let assumed = cx.assume_role(role, PRINCIPAL, &cx.arn("pipes", &format!("pipe/{name}")));
+    assumed.map_err(|failure| invalid(failure.message))?;
     if let Some(enrichment) = &settings.enrichment {
         target::check_enrichment(enrichment)?;
     }

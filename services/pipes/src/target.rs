@@ -113,18 +113,13 @@ pub(crate) async fn request(
 ) -> Result<Value, Failure> {
     let (service, resource) = parts(arn);
     let parameters = parameters.map(|parameters| parameters.of(&decoded(&sent.event)));
-    let owner = cx.of_owner(cx.account());
     let answer = match service {
         "execute-api" => {
             cx.permissions
                 .ask(&Question::new("execute-api:Invoke", arn))?;
-            call_api(&owner, parameters.as_ref(), resource, &sent.input).await
+            call_api(cx, parameters.as_ref(), resource, &sent.input).await
         }
-        _ => {
-            let action = "events:InvokeApiDestination";
-            cx.permissions.ask(&Question::new(action, arn))?;
-            call_destination(&owner, parameters.as_ref(), resource, &sent.input).await
-        }
+        _ => call_destination(cx, parameters.as_ref(), arn, &sent.input).await,
     };
     // A server that answers with an error, or not at all, has had its attempt.
     let answer = answer.map_err(|failure| match failure.code.as_str() {

@@ -56,7 +56,7 @@ async fn region(cx: &Context, head: &Parts, bucket: &str) -> Result<String, Box<
     let refused = |refusal: Refusal| Box::new(refusal.answer(&cx.asked.id));
     let request = request.body(Bytes::new());
     let request = request.map_err(|_| refused(Refusal::malformed()))?;
-    let owner = cx.of_owner(cx.account());
+    let owner = deliver::reader(cx, bucket);
     let answer = cx.platform.send(&owner, "s3", request).await;
     let answer = answer.map_err(|failure| refused(failure.into()))?;
     if !answer.status().is_success() {

@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::stream::{self, TryStreamExt as _};
+use hearth_core::Arn;
 use hearth_core::store::Body;
 use hearth_kit::deliveries::{Attempt, Delivering, Delivery, Outcome};
-use hearth_kit::{Context, Error, Failure};
+use hearth_kit::{Context, Error, Failure, Target, TargetMessage};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -175,19 +176,26 @@ async fn send(
     target: &str,
     payload: &Bytes,
 ) -> Result<(), Failure> {
-    let text = String::from_utf8_lossy(payload);
-    let service = target.split(':').nth(2).unwrap_or(EVENT_BRIDGE);
-    let (operation, input) = match service {
-        "lambda" => ("Invoke", event_invocation(target, &text)),
-        "sqs" => ("SendMessage", queue_message(target, &text, &details.trace)),
-        "sns" => ("Publish", publication(target, &text)),
-        _ => {
-            let entry: Value = serde_json::from_slice(payload).unwrap_or_default();
-            ("PutEvents", json!({ "Entries": [entry] }))
+    let mut cx = cx.clone();
+    cx.asked.trace_id.clone_from(&details.trace);
+    cx.journal = None;
+    let bucket = crate::arn(&details.bucket);
+    if let Some(arn) = Arn::parse(target) {
+        let mut message = TargetMessage::new(payload);
+        if arn.service == "sns" {
+            message = message.with("Subject", "Amazon S3 Notification");
+        } else if arn.service == "sqs" && !details.trace.is_empty() {
+            let header = json!({ "DataType": "String", "StringValue": details.trace });
+            message = message.with(
+                "MessageSystemAttributes",
+                json!({ "AWSTraceHeader": header }),
+            );
         }
-    };
-    let cx = as_s3(cx, service, operation, details);
-    let answer = cx.call(service, operation, input).await?;
+        return Target::new(target).send_as(&cx, S3, &bucket, message).await;
+    }
+    let entry: Value = serde_json::from_slice(payload).unwrap_or_default();
+    let (cx, input) = (cx.of_service(S3, &bucket), json!({ "Entries": [entry] }));
+    let answer = cx.call(EVENT_BRIDGE, "PutEvents", input).await?;
     let refused = answer.get("Entries").and_then(|entries| entries.get(0));
     match refused.and_then(|entry| entry.get("ErrorCode")?.as_str()) {
         Some(code) => Err(Failure::new(code, "EventBridge refused the event.", 400)),
@@ -195,54 +203,22 @@ async fn send(
     }
 }
 
-/// Returns the context in which S3 calls a target.
-fn as_s3(cx: &Context, service: &str, operation: &str, details: &Details) -> Context {
-    let owner = cx.of_owner(cx.account());
-    // A server outside knows the operator's key alone.
-    let mut cx = match cx.platform.operation(service, operation) {
-        Some(_) => owner.of_service(S3, &crate::arn(&details.bucket)),
-        None => owner,
-    };
-    cx.asked.trace_id.clone_from(&details.trace);
-    cx.journal = None;
-    cx
-}
-
-fn event_invocation(function: &str, text: &str) -> Value {
-    json!({ "FunctionName": function, "InvocationType": "Event", "Payload": text })
-}
-
-fn queue_message(queue: &str, text: &str, trace: &str) -> Value {
-    let mut message = json!({ "QueueUrl": queue_url(queue), "MessageBody": text });
-    if !trace.is_empty() {
-        message["MessageSystemAttributes"] = json!({
-            "AWSTraceHeader": { "DataType": "String", "StringValue": trace },
-        });
-    }
-    message
-}
-
-/// Returns the URL of a queue. Servers read the path alone.
-fn queue_url(arn: &str) -> String {
-    let parts: Vec<&str> = arn.splitn(6, ':').collect();
-    match parts[..] {
-        [_, _, _, region, account, name] => {
-            format!("https://sqs.{region}.amazonaws.com/{account}/{name}")
-        }
-        _ => arn.to_owned(),
-    }
-}
-
-fn publication(topic: &str, text: &str) -> Value {
-    json!({ "TopicArn": topic, "Message": text, "Subject": "Amazon S3 Notification" })
+/// Returns the context in which S3 reads a bucket for its events.
+pub(crate) fn reader(cx: &Context, bucket: &str) -> Context {
+    cx.service_linked(
+        S3,
+        &["s3:Get*", "s3:List*"],
+        &format!("{}*", crate::arn(bucket)),
+    )
 }
 
 /// Whether a queue or a topic exists. Services learn only that they may not use it.
 pub(crate) async fn exists(cx: &Context, target: &str) -> bool {
-    let owner = cx.of_owner(cx.account());
-    let found = match target.split(':').nth(2) {
-        Some("sqs") => {
-            let input = json!({ "QueueUrl": queue_url(target) });
+    let actions = &["sqs:GetQueueAttributes", "sns:GetTopicAttributes"];
+    let owner = cx.service_linked(S3, actions, target);
+    let found = match Arn::parts(target).service {
+        "sqs" => {
+            let input = json!({ "QueueUrl": Target::new(target).queue_url() });
             owner.call("sqs", "GetQueueAttributes", input).await
         }
         _ => {
@@ -256,7 +232,16 @@ pub(crate) async fn exists(cx: &Context, target: &str) -> bool {
 /// Tries a new target. Queues and topics get a test event, and functions are asked alone. The error
 /// is AWS's reason for the refusal.
 pub(crate) async fn test(cx: &Context, bucket: &str, target: &str) -> Result<(), Failure> {
-    let service = target.split(':').nth(2).unwrap_or_default();
+    Target::new(target).check_configurer(cx)?;
+    if Arn::parts(target).service == "lambda" {
+        let input = json!({ "FunctionName": target, "InvocationType": "DryRun" });
+        let service = cx.of_service(S3, &crate::arn(bucket));
+        return match service.call("lambda", "Invoke", input).await {
+            Err(failure) if failure.status == 403 || failure.is_missing() => Err(failure),
+            // A function that cannot run yet gets its events later.
+            Ok(_) | Err(_) => Ok(()),
+        };
+    }
     let text = json!({
         "Service": "Amazon S3",
         "Event": "s3:TestEvent",
@@ -266,24 +251,9 @@ pub(crate) async fn test(cx: &Context, bucket: &str, target: &str) -> Result<(),
         "HostId": cx.uuid(),
     })
     .to_string();
-    let (operation, input) = match service {
-        "lambda" => (
-            "Invoke",
-            json!({ "FunctionName": target, "InvocationType": "DryRun" }),
-        ),
-        "sqs" => ("SendMessage", queue_message(target, &text, "")),
-        _ => ("Publish", publication(target, &text)),
-    };
     let details = Details {
         bucket: bucket.to_owned(),
         trace: String::new(),
     };
-    let cx = as_s3(cx, service, operation, &details);
-    match cx.call(service, operation, input).await {
-        // A function that cannot run yet gets its events later.
-        Err(failure) if service == "lambda" && failure.status != 403 && !failure.is_missing() => {
-            Ok(())
-        }
-        done => done.map(drop),
-    }
+    send(cx, &details, target, &text.into()).await
 }

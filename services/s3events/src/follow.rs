@@ -394,7 +394,7 @@ async fn ask(
         .method(method)
         .uri(format!("/{bucket}/{key}?{}", query.join("&")));
     let request = request.body(Bytes::new()).ok()?;
-    let owner = cx.of_owner(cx.account());
+    let owner = crate::deliver::reader(cx, bucket);
     let answer = cx.platform.send(&owner, "s3", request).await.ok()?;
     let is_found = answer.status().is_success();
     let (head, body) = answer.into_parts();

@@ -38,6 +38,11 @@ const DEFAULT_GROUP: &str = "default";
 /// Returns the service with its operations and their handlers.
 pub fn service() -> Service {
     Service::new(&MODEL, resources)
+        // A schedule has the tags of its group.
+        .tagged(|cx, arn| {
+            let group = arn.resource.split('/').nth(1).unwrap_or_default();
+            Box::pin(cx.tags::<documents::Group>(group))
+        })
         .on(schedules::create_schedule)
         .on(schedules::update_schedule)
         .on(schedules::get_schedule)

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use hearth_aws_protocol::Timestamp;
-use hearth_kit::{Context, Error, Found, New, Question, timestamp, too_many_writers};
+use hearth_kit::{Context, Error, Found, New, timestamp, too_many_writers};
 
 use crate::documents::{Group, Origin, SCHEDULES_MAX, Schedule, Times};
 use crate::model::{
@@ -68,14 +68,14 @@ fn read(cx: &Context, input: CreateScheduleInput) -> Result<Schedule, Error> {
     let target = input.target.unwrap_or_default();
     targets::check(cx, &target).map_err(invalid)?;
     let role = target.role_arn.as_deref().unwrap_or_default();
-    if !cx.platform.is_trusted(cx.account(), role, PRINCIPAL) {
+    let group = input.group_name.as_deref().unwrap_or(DEFAULT_GROUP);
+    if cx
+        .assume_role(role, PRINCIPAL, &groups::arn(cx, group))
+        .is_err()
+    {
         let text = "The execution role you provide must allow AWS EventBridge Scheduler to assume the role.";
         return Err(invalid(text));
     }
-    cx.permissions.ask(&Question {
-        context: &[("iam:passedtoservice", PRINCIPAL)],
-        ..Question::new("iam:PassRole", role)
-    })?;
     let created_ms = cx.platform.unix_ms();
     Ok(Schedule {
         origin: Origin {

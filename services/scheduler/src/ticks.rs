@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use hearth_core::store::Body;
 use hearth_kit::deliveries::{Attempt, Delivering, Delivery, Outcome};
-use hearth_kit::{Context, Error, Failure, too_many_writers};
+use hearth_kit::{Context, Error, Failure, TargetMessage, too_many_writers};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
@@ -226,7 +226,7 @@ impl Calling {
             .fold(input.to_owned(), |text, (keyword, value)| {
                 text.replace(keyword, value)
             });
-        let outcome = match self.call(cx, &filled).await {
+        let outcome = match self.call(cx, name, &filled).await {
             Ok(()) => Outcome::Done,
             Err(failure) => match self.retry(cx, &failure, attempt.number) {
                 Some(after) => {
@@ -252,25 +252,17 @@ impl Calling {
         }
     }
 
-    /// Returns the context of the schedule's role.
-    fn role(&self, cx: &Context) -> Result<Context, Failure> {
+    /// Returns the context of the role. Trust policies name the group of the schedule `name`.
+    fn role(&self, cx: &Context, name: &str) -> Result<Context, Failure> {
         let role = self.target.role_arn.as_deref().unwrap_or_default();
-        let identity = cx.platform.identity(cx.account(), role);
-        let (caller, permissions) = identity.ok_or_else(|| {
-            let text = format!("The role {role} does not exist.");
-            Failure::new("AccessDeniedException", text, 403)
-        })?;
-        Ok(Context {
-            caller,
-            permissions,
-            ..cx.clone()
-        })
+        let group = crate::groups::arn(cx, name.split('/').next().unwrap_or_default());
+        cx.assume_role(role, crate::PRINCIPAL, &group)
     }
 
-    async fn call(&self, cx: &Context, input: &str) -> Result<(), Failure> {
+    async fn call(&self, cx: &Context, name: &str, input: &str) -> Result<(), Failure> {
         let invalid = |text| Failure::new("ValidationException", text, 400);
         let call = targets::call(&self.target, input).map_err(invalid)?;
-        let role = self.role(cx)?;
+        let role = self.role(cx, name)?;
         let answer = role
             .call(&call.service, &call.operation, call.input)
             .await?;
@@ -314,11 +306,6 @@ impl Calling {
                 reason: failure.to_string(),
             };
         };
-        let mut parts = queue.rsplit(':');
-        let (queue, account) = (
-            parts.next().unwrap_or_default(),
-            parts.next().unwrap_or_default(),
-        );
         let target = self.target.arn.clone().unwrap_or_default();
         let retries = number.saturating_sub(1).to_string();
         let facts = [
@@ -337,13 +324,9 @@ impl Calling {
                 (name.to_owned(), value)
             })
             .collect();
-        let message = json!({
-            "QueueUrl": format!("http://sqs/{account}/{queue}"),
-            "MessageBody": input,
-            "MessageAttributes": attributes,
-        });
-        let sent = match self.role(cx) {
-            Ok(role) => role.call("sqs", "SendMessage", message).await.map(drop),
+        let message = TargetMessage::new(input).with("MessageAttributes", attributes);
+        let sent = match self.role(cx, name) {
+            Ok(role) => hearth_kit::Target::new(queue).send(&role, message).await,
             Err(failure) => Err(failure),
         };
         match sent {

@@ -21,7 +21,7 @@ pub(crate) struct Secret {
     pub(crate) suffix: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) description: Option<String>,
-    /// The key as the user named it. It is shown and has no effect.
+    /// The key as the user named it. It controls the access to all versions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) kms_key_id: Option<String>,
     pub(crate) created_ms: u64,

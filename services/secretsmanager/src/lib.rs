@@ -6,6 +6,7 @@
 //! - `secrets`, `values`, `list`, `policies`, `passwords`, `rotation`: the handlers, by topic.
 //! - [`rotate_due`]: the work that is due by the clock.
 
+mod access;
 mod documents;
 mod errors;
 mod filters;
@@ -35,8 +36,9 @@ static MODEL: LazyLock<Model> = LazyLock::new(|| Model::read(include_str!("../mo
 
 /// Returns the service with its operations and their handlers.
 pub fn service() -> Service {
-    Service::new(&MODEL, names::resources)
-        .resolving(|cx, arn| Box::pin(names::resolve(cx, arn)))
+    Service::new(&MODEL, |_, _, _| Vec::new())
+        .authorizing(access::authorize)
+        .with_keys(access::KEYS)
         .every_few_minutes(|cx| Box::pin(async move { rotate_due(cx).await.map(drop) }))
         .on(values::batch_get_secret_value)
         .on(rotation::cancel_rotate_secret)

@@ -2,11 +2,10 @@
 //! suffix has six random characters, so that a secret that is made again has another ARN.
 
 use crate::model::codes;
-use hearth_kit::{Context, Error, Scope};
-use serde_json::{Map, Value};
+use hearth_kit::{Context, Error};
 
 use crate::errors::no_such_secret;
-use crate::{documents, random};
+use crate::random;
 
 const SUFFIX_CHARS: usize = 6;
 
@@ -79,53 +78,17 @@ pub(crate) fn parse<'a>(prefix: &str, secret_id: &'a str) -> Result<Sought<'a>, 
     Ok(Sought { name, suffix })
 }
 
-/// Returns the ARNs that policies are asked about, as the request names them. [`resolve`] completes
-/// them.
-pub(crate) fn resources(
-    scope: Scope<'_>,
-    operation: &str,
-    members: &Map<String, Value>,
-) -> Vec<String> {
-    let text = |member: &str| members.get(member).and_then(Value::as_str);
-    let ids = match operation {
-        "CreateSecret" => text("Name").into_iter().collect(),
-        // The action has no resources on AWS. The handler asks for the permission to read each
-        // secret.
-        "BatchGetSecretValue" => Vec::new(),
-        _ => text("SecretId").into_iter().collect::<Vec<_>>(),
-    };
-    let account = scope.account.as_str();
-    let prefix = format!("arn:aws:secretsmanager:{}:{account}:secret:", scope.region);
-    let arn = |id: &str| match parse(&prefix, id) {
-        Ok(Sought { name, suffix: None }) => format!("{prefix}{name}-{ANY_SUFFIX}"),
+/// Returns the ARN that policies are asked about for a secret that does not exist.
+pub(crate) fn missing_arn(cx: &Context, id: &str) -> String {
+    match parse(&prefix(cx), id) {
+        Ok(Sought { name, suffix: None }) => arn(cx, name, ANY_SUFFIX),
         // An ARN of another account stays as it is, so that only a policy for that account matches.
         Ok(_) | Err(_) => id.to_owned(),
-    };
-    ids.into_iter().map(arn).collect()
-}
-
-/// Replaces the wildcards at the end of an ARN with the secret's suffix, if there is such a secret.
-/// So a policy for the whole ARN also holds for requests that have the name only.
-///
-/// # Errors
-/// The documents cannot be read.
-pub(crate) async fn resolve(cx: &Context, arn: String) -> Result<String, Error> {
-    let prefix = prefix(cx);
-    let name = arn
-        .strip_prefix(&prefix)
-        .and_then(|rest| rest.strip_suffix(ANY_SUFFIX)?.strip_suffix('-'));
-    let Some(name) = name else {
-        return Ok(arn);
-    };
-    let found = cx.get::<documents::Secret>(name).await?;
-    let found = found.filter(|found| !found.value.is_deleted(cx.platform.unix_ms()));
-    Ok(found.map_or_else(|| arn.clone(), |secret| documents::arn(cx, &secret)))
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
 
     const PREFIX: &str = "arn:aws:secretsmanager:us-east-1:123456789012:secret:";
@@ -150,48 +113,6 @@ mod tests {
             ),
         ] {
             assert_eq!(parse(PREFIX, &id).ok(), expected, "{id}");
-        }
-    }
-
-    #[test]
-    fn policies_are_asked_about_the_secrets_of_a_request() {
-        let account = "123456789012".parse().unwrap();
-        let scope = Scope {
-            region: "us-east-1",
-            account: &account,
-        };
-        let arn = |rest: &str| format!("{PREFIX}{rest}");
-        for (operation, members, expected) in [
-            ("CreateSecret", json!({"Name": "a"}), vec![arn("a-??????")]),
-            (
-                "GetSecretValue",
-                json!({"SecretId": arn("a-a1b2c3")}),
-                vec![arn("a-a1b2c3")],
-            ),
-            (
-                "GetSecretValue",
-                json!({"SecretId": arn("a")}),
-                vec![arn("a-??????")],
-            ),
-            (
-                "GetSecretValue",
-                json!({"SecretId": "arn:aws:s3:::a"}),
-                vec!["arn:aws:s3:::a".into()],
-            ),
-            (
-                "BatchGetSecretValue",
-                json!({"SecretIdList": ["a", "b"]}),
-                vec![],
-            ),
-            ("ListSecrets", json!({}), vec![]),
-            ("GetRandomPassword", json!({}), vec![]),
-        ] {
-            let members = members.as_object().unwrap();
-            assert_eq!(
-                resources(scope, operation, members),
-                expected,
-                "{operation}"
-            );
         }
     }
 }

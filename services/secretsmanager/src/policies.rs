@@ -1,4 +1,4 @@
-//! Resource policies of secrets. Hearth checks, keeps and shows them, but does not evaluate them.
+//! Resource policies of secrets. `access` evaluates them.
 
 use crate::model::codes;
 use std::collections::BTreeMap;

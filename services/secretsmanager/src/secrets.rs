@@ -10,12 +10,12 @@ use crate::model::{
     SecretListEntry, Tag, TagResourceRequest, UntagResourceRequest, UpdateSecretRequest,
     UpdateSecretResponse,
 };
-use hearth_kit::{Context, Error, Found, New, timestamp, too_many_writers};
+use hearth_kit::{Context, Error, Found, KeyUse, New, timestamp, too_many_writers};
 
 use crate::documents::{self, Secret, arn, change, find, find_active};
 use crate::errors::{exists, invalid_parameter, invalid_request};
 use crate::values::NewValue;
-use crate::{names, stages};
+use crate::{access, names, stages};
 
 const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
 /// Tags of a secret, as on AWS.
@@ -68,7 +68,7 @@ pub(crate) async fn create_secret(
         }
         secret.versions.clear();
         if let Some(value) = &value {
-            value.add(cx, &mut plan, (&name, &mut secret), &[])?;
+            value.add(cx, &mut plan, (&name, &mut secret), &[]).await?;
         }
         plan.create(New {
             name: &name,
@@ -195,12 +195,21 @@ pub(crate) async fn update_secret(
             secret.value.description = Some(description.clone()).filter(|text| !text.is_empty());
         }
         if let Some(key) = &input.kms_key_id {
+            // AWS encrypts the versions anew. Otherwise a caller could replace a key that denies it.
+            let current = stages::select(&secret.value.versions, None, None).ok();
+            if let Some(version) = current.filter(|_| secret.value.kms_key_id.as_ref() != Some(key))
+            {
+                access::check_key(cx, &secret.name, &secret.value, version, KeyUse::Decrypt)
+                    .await?;
+            }
             secret.value.kms_key_id = Some(key.clone()).filter(|key| !key.is_empty());
         }
         if let Some(value) = &value
             && !value.is_repeated(cx, &secret).await?
         {
-            value.add(cx, &mut plan, (&secret.name, &mut secret.value), &[])?;
+            value
+                .add(cx, &mut plan, (&secret.name, &mut secret.value), &[])
+                .await?;
         }
         secret.value.changed_ms = cx.platform.unix_ms();
         plan.replace(&secret)?;

@@ -1,9 +1,8 @@
 //! The handlers on the platform in memory, called by JSON as clients call them.
 
-use crate::model::codes;
 use std::sync::Arc;
 
-use hearth_kit::{Context, Error, Memory, Permissions, Question, Service, run};
+use hearth_kit::{Context, Memory, Service, run};
 use serde_json::{Value, json};
 
 use crate::rotate_due;
@@ -16,7 +15,7 @@ const MISSING: &str = "ResourceNotFoundException: Secrets Manager can't find the
 
 /// The service, and a caller of it.
 pub(crate) struct Client {
-    service: Service,
+    pub(crate) service: Service,
     pub(crate) memory: Arc<Memory>,
     pub(crate) cx: Context,
 }
@@ -455,53 +454,6 @@ fn a_resource_policy_is_checked_and_kept() {
     assert_eq!(validated["PolicyValidationPassed"], false);
     client.call("DeleteResourcePolicy", json!({"SecretId": "a"}));
     assert_eq!(get(), json!({"ARN": arn, "Name": "a"}));
-}
-
-#[test]
-fn policies_are_asked_about_the_whole_arn() {
-    let client = Client::new();
-    let arn = client.create("a", "one");
-    let resolved = |operation: &str, input: Value| {
-        let operation = client.service.model.operation(operation).unwrap();
-        let members = input.as_object().unwrap().clone().into();
-        run(client.service.resources(&client.cx, operation, &members)).unwrap()
-    };
-    let whole = std::slice::from_ref(&arn);
-    assert_eq!(resolved("GetSecretValue", json!({"SecretId": "a"})), whole);
-    assert_eq!(resolved("GetSecretValue", json!({"SecretId": arn})), whole);
-    let unknown = arn.replace(&arn[arn.len() - 8..], "b-??????");
-    assert_eq!(
-        resolved("GetSecretValue", json!({"SecretId": "b"})),
-        [unknown]
-    );
-    assert_eq!(resolved("ListSecrets", json!({})), ["*"]);
-    let batch = json!({"SecretIdList": ["a"]});
-    assert_eq!(resolved("BatchGetSecretValue", batch), ["*"]);
-}
-
-#[test]
-fn a_batch_has_no_value_that_the_caller_may_not_read() {
-    let mut client = Client::new();
-    let hidden = client.create("hidden", "one");
-    client.create("shown", "two");
-    client.cx.permissions = Permissions::decided_by(move |asked: &Question<'_>| {
-        assert_eq!(asked.action, "secretsmanager:GetSecretValue");
-        if asked.resource == hidden {
-            return Err(Error::new(codes::ACCESS_DENIED, "no"));
-        }
-        Ok(())
-    });
-    for batch in [
-        json!({"SecretIdList": ["hidden", "shown"]}),
-        json!({"Filters": [{"Key": "name", "Values": ["hidden", "shown"]}]}),
-    ] {
-        let answer = client.call("BatchGetSecretValue", batch);
-        let values = answer["SecretValues"].as_array().unwrap();
-        assert_eq!(values.len(), 1);
-        assert_eq!(values[0]["SecretString"], "two");
-        assert_eq!(answer["Errors"][0]["SecretId"], "hidden");
-        assert_eq!(answer["Errors"][0]["ErrorCode"], "AccessDeniedException");
-    }
 }
 
 #[test]

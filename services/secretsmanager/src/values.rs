@@ -13,12 +13,12 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use hearth_aws_protocol::Blob;
 use hearth_kit::page::Sorted;
-use hearth_kit::{Context, Error, Found, New, Plan, timestamp, too_many_writers};
+use hearth_kit::{Context, Error, Found, KeyUse, New, Plan, timestamp, too_many_writers};
 
 use crate::documents::{Secret, Value, Version, arn, change, find, find_active};
 use crate::errors::{NO_TOKEN, invalid_parameter, invalid_request, no_such_value, token_in_use};
 use crate::list::{self, Query};
-use crate::stages;
+use crate::{access, stages};
 
 /// Bytes of a value, as on AWS.
 const VALUE_MAX: usize = 65_536;
@@ -72,14 +72,15 @@ impl NewValue {
     /// Adds the value to a secret, which the caller writes in the same transaction.
     ///
     /// # Errors
-    /// The secret would have too many labels.
-    pub(crate) fn add(
+    /// The secret would have too many labels, or the caller cannot use its key.
+    pub(crate) async fn add(
         &self,
         cx: &Context,
         plan: &mut Plan,
         (name, secret): (&str, &mut Secret),
         labels: &[String],
     ) -> Result<(), Error> {
+        access::check_key(cx, name, secret, &self.token, KeyUse::GenerateDataKey).await?;
         let now_ms = cx.platform.unix_ms();
         let dropped = stages::add(&mut secret.versions, &self.token, labels, now_ms)?;
         for id in dropped {
@@ -140,7 +141,9 @@ pub(crate) async fn put_secret_value(
         let mut secret = find_active(cx, &id).await?;
         let is_repeated = value.is_repeated(cx, &secret).await?;
         if !is_repeated {
-            value.add(cx, &mut plan, (&secret.name, &mut secret.value), &labels)?;
+            value
+                .add(cx, &mut plan, (&secret.name, &mut secret.value), &labels)
+                .await?;
             plan.replace(&secret)?;
         }
         if is_repeated || cx.commit(plan).await? {
@@ -177,6 +180,7 @@ async fn read(
     stage: Option<&str>,
 ) -> Result<GetSecretValueResponse, Error> {
     let id = stages::select(&secret.value.versions, id, stage)?.to_owned();
+    access::check_key(cx, &secret.name, &secret.value, &id, KeyUse::Decrypt).await?;
     let stored = cx.get::<Value>(&Value::name(&secret.name, &id)).await?;
     // Another request may have deleted the version meanwhile.
     let none = || no_such_value(&format!("VersionId: {id}"));
@@ -225,9 +229,6 @@ async fn touch(cx: &Context, secret: &mut Found<Secret>, id: &str) {
     }
 }
 
-/// The permission for the value of a secret.
-const READ: &str = "secretsmanager:GetSecretValue";
-
 pub(crate) async fn batch_get_secret_value(
     cx: &Context,
     input: BatchGetSecretValueRequest,
@@ -252,7 +253,7 @@ pub(crate) async fn batch_get_secret_value(
     for id in secrets {
         let found = match find_active(cx, &id).await {
             // Filters name no secrets, so the permission for each is asked here.
-            Ok(secret) => match cx.permissions.check(READ, &arn(cx, &secret)) {
+            Ok(secret) => match access::check_read(cx, &id, &secret).await {
                 Ok(()) => read(cx, secret, None, None).await,
                 Err(error) => Err(error),
             },

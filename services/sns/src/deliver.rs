@@ -5,12 +5,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use hearth_core::store::Body;
 use hearth_kit::deliveries::{Attempt, Delivering, Delivery, Outcome};
-use hearth_kit::{Asked, Context, Error, Failure};
+use hearth_kit::{Asked, Context, Error, Failure, Target, TargetMessage};
 use http::Request;
 use http::header::{ACCEPT_ENCODING, CONTENT_TYPE, USER_AGENT};
 use serde::{Deserialize, Serialize};
@@ -252,47 +250,28 @@ impl Sending<'_> {
         own.or_else(of_topic).unwrap_or_default()
     }
 
-    /// Calls another service for the topic.
-    async fn call(&self, service: &str, operation: &str, input: Value) -> Result<(), Failure> {
-        // A server outside knows no callers, and the topic's owner pays for it.
-        let is_own = self.cx.platform.operation(service, operation).is_some();
-        let called = match is_own {
-            true => {
-                let cx = self.cx.of_service(PRINCIPAL, &self.notice.topic_arn);
-                cx.call(service, operation, input).await
-            }
-            false => self.cx.call(service, operation, input).await,
-        };
-        called.map(drop)
+    /// Sends a message for the topic. The policy of the target decides.
+    async fn send_to(&self, arn: &str, message: TargetMessage<'_>) -> Result<(), Failure> {
+        let source = &self.notice.topic_arn;
+        Target::new(arn)
+            .send_as(self.cx, PRINCIPAL, source, message)
+            .await
     }
 
     async fn invoke(&self, function_arn: &str) -> Result<(), Failure> {
-        let input = json!({
-            "FunctionName": function_arn,
-            "InvocationType": "Event",
-            "Payload": self.notice.event(self.arn),
-        });
-        self.call("lambda", "Invoke", input).await
+        let event = self.notice.event(self.arn);
+        self.send_to(function_arn, TargetMessage::new(&event)).await
     }
 
     /// Sends the message to a delivery stream, as a line of JSON.
     async fn record(&self, stream_arn: &str) -> Result<(), Failure> {
         let role = self.subscription.attributes.get(ROLE);
         let role = role.map_or("", String::as_str);
-        let owner = self.subscription.owner.parse().ok();
-        // The role may have changed since the subscription was made.
-        let platform = &self.cx.platform;
-        let owner = owner.filter(|owner| platform.is_trusted(owner, role, PRINCIPAL));
-        let identity = owner.and_then(|owner| platform.identity(&owner, role));
-        let Some((caller, permissions)) = identity else {
-            let text = format!("No role {role} trusts {PRINCIPAL}.");
-            return Err(Failure::new("InvalidParameter", text, 400));
-        };
-        let cx = Context {
-            caller,
-            permissions,
-            ..self.cx.clone()
-        };
+        let owner = self.subscription.owner.parse();
+        let owner =
+            owner.map_err(|_| Failure::new("InvalidParameter", "The owner is invalid.", 400))?;
+        let cx = self.cx.of_owner(&owner);
+        let cx = cx.assume_role(role, PRINCIPAL, &self.notice.topic_arn)?;
         let text = match self.subscription.is_raw() {
             true => self.notice.text.clone(),
             false => {
@@ -301,52 +280,41 @@ impl Sending<'_> {
                 Notice { signed, ..notice }.document(self.arn)
             }
         };
-        let input = json!({
-            "DeliveryStreamName": stream_arn.rsplit('/').next(),
-            "Record": {"Data": STANDARD.encode(format!("{text}\n"))},
-        });
-        cx.call("firehose", "PutRecord", input).await.map(drop)
+        let line = format!("{text}\n");
+        Target::new(stream_arn)
+            .send(&cx, TargetMessage::new(&line))
+            .await
     }
 
     /// Sends the message to a queue.
     async fn enqueue(&self, queue_arn: &str) -> Result<(), Failure> {
         let notice = self.notice;
         let is_raw = self.subscription.is_raw() && notice.link.is_none();
-        let queue = arn::split(queue_arn).map_err(|_| {
-            Failure::new("InvalidParameter", "The ARN of the queue is invalid.", 400)
-        })?;
-        let (origin, account, name) = (&notice.origin, queue.account, queue.resource);
-        let mut input = json!({
-            "QueueUrl": format!("{origin}/{account}/{name}"),
-            "MessageBody": match is_raw {
-                true => notice.text.clone(),
-                false => notice.document(self.arn),
-            },
-        });
+        let body = match is_raw {
+            true => notice.text.clone(),
+            false => notice.document(self.arn),
+        };
+        let mut message = TargetMessage::new(&body);
         if is_raw && notice.attributes.len() > ATTRIBUTES_MAX {
             let text = "A queue takes at most 10 attributes of a message.";
             return Err(Failure::new("InvalidParameter", text, 400));
         }
         if is_raw && !notice.attributes.is_empty() {
-            input["MessageAttributes"] = self.queue_attributes();
+            message = message.with("MessageAttributes", self.queue_attributes());
         }
         // Queues get the trace only if it is recorded, or if it counts the runs of functions.
         let trace_id = &notice.trace_id;
         if trace_id.contains("Sampled=1") || trace_id.contains("Lineage=") {
             let header = json!({"DataType": "String", "StringValue": notice.trace_id});
-            input["MessageSystemAttributes"] = json!({"AWSTraceHeader": header});
+            message = message.with("MessageSystemAttributes", json!({"AWSTraceHeader": header}));
         }
-        match (&notice.fifo, name.ends_with(".fifo")) {
-            (Some(fifo), true) => {
-                input["MessageGroupId"] = json!(notice.group_id);
-                input["MessageDeduplicationId"] = json!(fifo.deduplication_id);
+        if notice.fifo.is_some() == queue_arn.ends_with(".fifo") {
+            message.key = notice.group_id.as_deref();
+            if let Some(fifo) = &notice.fifo {
+                message = message.with("MessageDeduplicationId", json!(fifo.deduplication_id));
             }
-            (None, false) if notice.group_id.is_some() => {
-                input["MessageGroupId"] = json!(notice.group_id);
-            }
-            _ => {}
         }
-        self.call("sqs", "SendMessage", input).await
+        self.send_to(queue_arn, message).await
     }
 
     fn queue_attributes(&self) -> Value {

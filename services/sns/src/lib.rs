@@ -94,6 +94,8 @@ pub fn service() -> Service {
             &["GetDataProtectionPolicy", "PutDataProtectionPolicy"],
         )
         .authorizing(policies::authorize)
+        .with_keys(&[("sns:endpoint", "Endpoint"), ("sns:protocol", "Protocol")])
+        .tagged(|cx, arn| Box::pin(cx.tags::<documents::Topic>(arn.resource)))
         .watching::<Topic>()
         .watching::<Subscription>()
         .watching::<Certificate>()

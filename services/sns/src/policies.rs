@@ -2,13 +2,13 @@
 
 use hearth_aws_protocol::model::Operation;
 use hearth_core::policy::Policy;
-use hearth_kit::{Checked, Context, Error, Found, Members, Question};
+use hearth_kit::{Checked, Context, Error, Found, Identity, KeyUse, Members, Question};
 use serde_json::{Value, json};
 
 use crate::arn::{self, TopicArn};
 use crate::attributes::default_policy;
 use crate::documents::{Topic, TopicView};
-use crate::model::{AddPermissionInput, RemovePermissionInput};
+use crate::model::{AddPermissionInput, RemovePermissionInput, codes};
 use crate::topics::arn_of;
 use crate::{invalid, no_topic};
 
@@ -71,14 +71,21 @@ pub(crate) fn authorize<'a>(
                 (None, Some(arn)) => arn.to_owned(),
                 (None, None) => "*".to_owned(),
             };
-            return cx.permissions.check(&action, &resource);
+            cx.permissions.check(&action, &resource)?;
+            return cx.check_tag_on_create(&action, &resource, members);
         };
         let home = topic.home(cx);
         let view = view(&home, &topic.name).await?;
+        let resource = &arn_of(&home, &topic.name);
+        // The default policy matters only for services. The account's own callers need their policies.
+        let is_service = matches!(cx.caller.identity, Identity::Service { .. });
+        let default = is_service.then(|| default_policy(resource, topic.account.as_str()));
+        let default: Option<Policy> = default.and_then(|one| serde_json::from_value(one).ok());
+        let own = view.as_ref().and_then(|view| view.policy.as_ref());
         let question = Question {
             action: &action,
-            resource: &arn_of(&home, &topic.name),
-            policy: view.as_ref().and_then(|view| view.policy.as_ref()),
+            resource,
+            policy: own.or(default.as_ref()),
             is_own: topic.account == *cx.account(),
             context: &[],
         };
@@ -93,6 +100,32 @@ pub(crate) fn authorize<'a>(
             return Err(Error::access_denied(text));
         }
         cx.permissions.ask(&question)
+    })
+}
+
+/// Checks that the publisher can use the topic's customer managed key, if it has one.
+pub(crate) async fn check_key(
+    cx: &Context,
+    home: &Context,
+    topic_arn: &str,
+    topic: &Topic,
+) -> Result<(), Error> {
+    let Some(key) = topic.attributes.get("KmsMasterKeyId") else {
+        return Ok(());
+    };
+    let (key, context) = (home.key_arn(key), [("aws:sns:topicArn", topic_arn)]);
+    let checked = cx
+        .check_key("sns", &key, KeyUse::GenerateDataKey, &context)
+        .await;
+    checked.map_err(|failure| {
+        let code = match failure.code.as_str() {
+            _ if failure.is_passing() => codes::KMS_THROTTLING,
+            "DisabledException" => codes::KMS_DISABLED,
+            "NotFoundException" => codes::KMS_NOT_FOUND,
+            "KMSInvalidStateException" => codes::KMS_INVALID_STATE,
+            _ => codes::KMS_ACCESS_DENIED,
+        };
+        Error::new(code, failure.message)
     })
 }
 

@@ -58,6 +58,7 @@ async fn target(cx: &Context, arn: TopicArn) -> Result<Target, Error> {
     let view = policies::view(&home, &arn.name)
         .await?
         .ok_or_else(no_topic)?;
+    policies::check_key(cx, &home, &arn_of(&home, &arn.name), &view.topic).await?;
     let prefix = format!("{}/", arn.name);
     let mut subscriptions = Vec::new();
     if is_known {

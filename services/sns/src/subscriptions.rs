@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use hearth_kit::{Context, Error, Found, New, Question, too_many_writers};
+use hearth_kit::{Context, Error, Found, New, Target, too_many_writers};
 use sha2::{Digest as _, Sha256};
 
 use crate::arn::{self, TopicArn};
@@ -83,16 +83,13 @@ fn settings(asked: &Attributes, is_fifo: bool) -> Result<Attributes, Error> {
     Ok(wanted)
 }
 
-/// Checks that the caller may give a role to this service.
-fn check_role(cx: &Context, role: &str) -> Result<(), Error> {
-    if !cx.platform.is_trusted(cx.account(), role, PRINCIPAL) {
+/// Checks that the caller may give a role to this service for a topic.
+async fn check_role(cx: &Context, role: &str, topic_arn: &str) -> Result<(), Error> {
+    if cx.assume_role(role, PRINCIPAL, topic_arn).is_err() {
         let text = format!("{ROLE} Reason: No role with this ARN trusts {PRINCIPAL}");
         return Err(invalid(text));
     }
-    cx.permissions.ask(&Question {
-        context: &[("iam:passedtoservice", PRINCIPAL)],
-        ..Question::new("iam:PassRole", role)
-    })
+    cx.check_pass_role(role, PRINCIPAL).await
 }
 
 pub(crate) async fn subscribe(
@@ -108,10 +105,12 @@ pub(crate) async fn subscribe(
     let asked = input.attributes.unwrap_or_default();
     let wanted = settings(&asked, endpoint.ends_with(".fifo"))?;
     let is_trusted = endpoints::check(&protocol, &endpoint, is_fifo, cx.account())?;
-    if protocol == "firehose" {
-        check_role(cx, wanted.get(ROLE).map_or("", String::as_str))?;
-    }
     let home = &arn.home(cx);
+    if protocol == "firehose" {
+        let role = wanted.get(ROLE).map_or("", String::as_str);
+        check_role(cx, role, &topics::arn_of(home, &arn.name)).await?;
+    }
+    Target::new(&endpoint).check_configurer(cx)?;
     let id = id_of(&topic.value, &protocol, &endpoint);
     let name = format!("{}/{id}", arn.name);
     let new = Subscription {
@@ -333,10 +332,10 @@ pub(crate) async fn set_subscription_attributes(
     let (arn, id) = arn::subscription(cx, input.subscription_arn.as_deref())?;
     let attribute = input.attribute_name.unwrap_or_default();
     let value = input.attribute_value.unwrap_or_default();
-    if attribute == ROLE {
-        check_role(cx, &value)?;
-    }
     let home = &arn.home(cx);
+    if attribute == ROLE {
+        check_role(cx, &value, &topics::arn_of(home, &arn.name)).await?;
+    }
     let change = |found: &mut Found<Subscription>| {
         let is_fifo = found.value.endpoint.ends_with(".fifo");
         let attributes = &mut found.value.attributes;

@@ -161,7 +161,10 @@ fn subscribers_get_the_messages_that_pass_their_filters() {
     }
     let queued = world.queue.lock().unwrap();
     assert_eq!(queued.len(), 1);
-    assert_eq!(queued[0]["QueueUrl"], "http://hearth:9000/123456789012/q");
+    assert_eq!(
+        queued[0]["QueueUrl"],
+        "https://sqs.us-east-1.amazonaws.com/123456789012/q"
+    );
     assert_eq!(queued[0]["MessageBody"], "wanted");
     assert_eq!(
         queued[0]["MessageAttributes"]["kind"]["StringValue"],
@@ -287,7 +290,7 @@ fn messages_for_a_missing_queue_go_to_the_dead_letter_queue() {
     let queued = world.queue.lock().unwrap();
     assert_eq!(
         queued[0]["QueueUrl"],
-        "http://hearth:9000/123456789012/dead"
+        "https://sqs.us-east-1.amazonaws.com/123456789012/dead"
     );
 }
 

@@ -2,10 +2,12 @@
 //! other accounts.
 
 use hearth_aws_protocol::model::Operation;
-use hearth_kit::{Checked, Context, Error, Members, Question};
+use hearth_kit::{Checked, Context, Error, KeyUse, Members, Question};
 use serde_json::Value;
 
 use crate::address::Address;
+use crate::documents::QueueView;
+use crate::model::codes;
 use crate::{documents, moves};
 
 /// The actions that a queue's policy can allow to other accounts. "Cross-account permissions don't
@@ -59,7 +61,10 @@ pub(crate) fn authorize<'a>(
             {
                 cx.permissions.check(&action, &address.arn(cx))
             }
-            Some(address) => ask(cx, &action, &address).await,
+            Some(address) => {
+                ask(cx, &action, &address).await?;
+                cx.check_tag_on_create(&action, &address.arn(cx), members)
+            }
             None => cx.permissions.check(&action, "*"),
         }
     })
@@ -88,5 +93,32 @@ pub(crate) async fn ask(cx: &Context, action: &str, address: &Address) -> Result
         );
         return Err(Error::access_denied(text));
     }
-    cx.permissions.ask(&question)
+    cx.authorize(&question).await
+}
+
+/// Checks that the caller can use the queue's customer managed key, if it has one.
+pub(crate) async fn check_key(
+    cx: &Context,
+    address: &Address,
+    view: &QueueView,
+    key_use: KeyUse,
+) -> Result<(), Error> {
+    let Some(key) = view.queue.attributes.get("KmsMasterKeyId") else {
+        return Ok(());
+    };
+    let arn = address.arn(cx);
+    let key = address.home(cx).key_arn(key);
+    let context = [("aws:sqs:arn", arn.as_str())];
+    let checked = cx.check_key("sqs", &key, key_use, &context).await;
+    checked.map_err(|failure| {
+        let code = match failure.code.as_str() {
+            _ if failure.is_passing() => codes::KMS_THROTTLED,
+            "DisabledException" => codes::KMS_DISABLED,
+            "NotFoundException" => codes::KMS_NOT_FOUND,
+            "KMSInvalidStateException" => codes::KMS_INVALID_STATE,
+            "InvalidKeyUsageException" => codes::KMS_INVALID_KEY_USAGE,
+            _ => codes::KMS_ACCESS_DENIED,
+        };
+        Error::new(code, failure.message)
+    })
 }

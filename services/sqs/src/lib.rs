@@ -69,6 +69,7 @@ static FORMS: Flat = Flat {
 pub fn service() -> Service {
     Service::new(&MODEL, |_, _, _| Vec::new())
         .authorizing(access::authorize)
+        .tagged(|cx, arn| Box::pin(cx.tags::<documents::Queue>(arn.resource)))
         .validating(validate)
         .delivering(metrics::attempt)
         .working(metrics::work)

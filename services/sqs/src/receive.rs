@@ -6,8 +6,9 @@ use std::time::Duration;
 use hearth_core::error::ErrorCode;
 use hearth_core::ids::UnixMs;
 use hearth_kit::messages::{Change, From, Leased, Outgoing, Step, Terms, Wanted};
-use hearth_kit::{Context, Error};
+use hearth_kit::{Context, Error, KeyUse};
 
+use crate::access::check_key;
 use crate::address::Address;
 use crate::documents::{self, QueueView};
 use crate::envelope::{self, Attributes, Details};
@@ -44,6 +45,7 @@ pub(crate) async fn receive_message(
     input: ReceiveMessageRequest,
 ) -> Result<ReceiveMessageResult, Error> {
     let (address, view) = documents::of_url(cx, input.queue_url.as_deref()).await?;
+    check_key(cx, &address, &view, KeyUse::Decrypt).await?;
     let received = receive(cx, (&address, &view), &input).await?;
     let counted = match received.messages.as_ref().map_or(0, Vec::len) {
         0 => ("NumberOfEmptyReceives", "Count", 1.0),

@@ -9,9 +9,10 @@ use bytes::{BufMut as _, Bytes, BytesMut};
 use futures::future::join_all;
 use hearth_core::store::Body;
 use hearth_kit::messages::{Outgoing, Terms};
-use hearth_kit::{Context, Error};
+use hearth_kit::{Context, Error, KeyUse};
 use sha2::{Digest as _, Sha256};
 
+use crate::access::check_key;
 use crate::address::Address;
 use crate::documents::{self, Queue, QueueView};
 use crate::envelope::{self, Details};
@@ -49,6 +50,7 @@ pub(crate) async fn send_message(
     input: SendMessageRequest,
 ) -> Result<SendMessageResult, Error> {
     let (address, view) = documents::of_url(cx, input.queue_url.as_deref()).await?;
+    check_key(cx, &address, &view, KeyUse::GenerateDataKey).await?;
     let entry = SendMessageBatchRequestEntry {
         id: None,
         message_body: input.message_body,
@@ -74,6 +76,7 @@ pub(crate) async fn send_message_batch(
     input: SendMessageBatchRequest,
 ) -> Result<SendMessageBatchResult, Error> {
     let (address, view) = documents::of_url(cx, input.queue_url.as_deref()).await?;
+    check_key(cx, &address, &view, KeyUse::GenerateDataKey).await?;
     let entries = input.entries.unwrap_or_default();
     batch::check(
         "SendMessageBatchRequestEntry",

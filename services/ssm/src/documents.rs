@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use hearth_kit::{Context, Error, Found, Stored};
+use hearth_kit::{Context, Error, Found, KeyUse, Stored};
 use serde::{Deserialize, Serialize};
 
 use crate::names::Name;
@@ -84,6 +84,26 @@ impl Stored for Version {
     const KIND: &'static str = "ssm/version";
 }
 
+impl Version {
+    /// Checks that the caller can use the key of a SecureString.
+    pub(crate) async fn check_key(
+        &self,
+        cx: &Context,
+        arn: &str,
+        key_use: KeyUse,
+    ) -> Result<(), Error> {
+        let (key, context) = (self.key_id.as_deref(), [("PARAMETER_ARN", arn)]);
+        let checked = cx
+            .check_key("ssm", key.unwrap_or_default(), key_use, &context)
+            .await;
+        checked.map_err(|failure| match failure.code.starts_with("AccessDenied") {
+            true => Error::access_denied(failure.message),
+            false if failure.is_passing() => Error::service_unavailable(failure.message),
+            false => Error::new(crate::model::codes::INVALID_KEY_ID, failure.message),
+        })
+    }
+}
+
 /// A version that was read, with its value. Not to be logged.
 pub(crate) struct Revealed {
     /// The version.
@@ -102,18 +122,29 @@ impl Revealed {
 
     /// Returns the value for a caller. Without decryption, AWS answers the ciphertext of a
     /// SecureString. Hearth answers a text that stands for the version and not for its value.
-    pub(crate) fn value(&self, arn: &str, with_decryption: Option<bool>) -> String {
+    ///
+    /// # Errors
+    /// The caller cannot use the version's key.
+    pub(crate) async fn value(
+        &self,
+        cx: &Context,
+        arn: &str,
+        with_decryption: Option<bool>,
+    ) -> Result<String, Error> {
         let Version {
             number,
             modified_ms,
             value,
             ..
         } = &self.version;
-        match &self.secret {
-            Some(secret) if with_decryption == Some(true) => secret.clone(),
+        Ok(match &self.secret {
+            Some(secret) if with_decryption == Some(true) => {
+                self.version.check_key(cx, arn, KeyUse::Decrypt).await?;
+                secret.clone()
+            }
             Some(_) => STANDARD.encode(format!("{arn}:{number}:{modified_ms}")),
             None => value.clone().unwrap_or_default(),
-        }
+        })
     }
 }
 

@@ -27,13 +27,14 @@ pub(crate) async fn get_parameter_history(
     let next = last.filter(|last| *last < latest);
     let read = versions(cx, &wanted).await?;
     let arn = name.arn(cx.scope());
-    let history = read.into_iter().flatten().map(|revealed| {
-        let value = revealed.value(&arn, input.with_decryption);
+    let mut history = Vec::new();
+    for revealed in read.into_iter().flatten() {
+        let value = revealed.value(cx, &arn, input.with_decryption).await?;
         let labels = found.value.labels_of(revealed.version.number);
-        entry(name.shown(), value, labels, revealed)
-    });
+        history.push(entry(name.shown(), value, labels, revealed));
+    }
     Ok(GetParameterHistoryResult {
-        parameters: Some(history.collect()),
+        parameters: Some(history),
         next_token: next.map(|last| page::token(&last.to_string())),
     })
 }

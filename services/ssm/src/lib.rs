@@ -31,6 +31,15 @@ static MODEL: LazyLock<Model> = LazyLock::new(|| Model::read(include_str!("../mo
 /// Returns the service with its operations and their handlers.
 pub fn service() -> Service {
     Service::new(&MODEL, resources::resources)
+        .with_keys(&[
+            ("ssm:overwrite", "Overwrite"),
+            ("ssm:policies", "Policies"),
+            ("ssm:recursive", "Recursive"),
+        ])
+        .tagged(|cx, arn| {
+            let name = arn.resource.strip_prefix("parameter").unwrap_or_default();
+            Box::pin(cx.tags::<documents::Parameter>(name))
+        })
         .on(put::put_parameter)
         .on(read::get_parameter)
         .on(read::get_parameters)

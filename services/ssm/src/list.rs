@@ -34,12 +34,15 @@ pub(crate) async fn get_parameters_by_path(
         .iter()
         .map(|found| (found, filters.version(&found.value)));
     let read = versions(cx, &wanted.collect::<Vec<_>>()).await?;
-    let parameters = found.iter().zip(read).filter_map(|(found, revealed)| {
-        let name = Name::stored(&found.name);
-        Some(answer(cx, &name, &revealed?, input.with_decryption))
-    });
+    let mut parameters = Vec::new();
+    for (found, revealed) in found.iter().zip(read) {
+        if let Some(revealed) = revealed {
+            let name = Name::stored(&found.name);
+            parameters.push(answer(cx, &name, &revealed, input.with_decryption).await?);
+        }
+    }
     Ok(GetParametersByPathResult {
-        parameters: Some(parameters.collect()),
+        parameters: Some(parameters),
         next_token,
     })
 }

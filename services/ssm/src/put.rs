@@ -4,7 +4,7 @@ use crate::model::codes;
 use std::collections::BTreeMap;
 
 use crate::model::{PutParameterRequest, PutParameterResult};
-use hearth_kit::{Context, Error, Found, New, too_many_writers};
+use hearth_kit::{Context, Error, Found, KeyUse, New, too_many_writers};
 
 use crate::documents::{Parameter, SECURE, VERSIONS_MAX, Version};
 use crate::names::Name;
@@ -64,6 +64,9 @@ pub(crate) async fn put_parameter(
                 found.value.latest
             }
         };
+        latest
+            .check_key(cx, &name.arn(cx.scope()), KeyUse::Encrypt)
+            .await?;
         if cx.commit(plan).await? {
             return Ok(PutParameterResult {
                 version: Some(latest.number),

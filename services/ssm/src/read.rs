@@ -82,19 +82,25 @@ async fn read(
     let chosen: Vec<Result<_, Error>> = references.iter().map(choose).collect();
     let wanted: Vec<_> = chosen.iter().flatten().copied().collect();
     let mut read = versions(cx, &wanted).await?.into_iter();
-    let answers = references.iter().zip(chosen).map(|(reference, chosen)| {
-        chosen?;
-        let revealed = read.next().flatten().ok_or_else(not_found)?;
-        let mut answer = answer(cx, &reference.name, &revealed, with_decryption);
+    let mut answers = Vec::new();
+    for (reference, chosen) in references.iter().zip(chosen) {
+        let revealed = match chosen.and_then(|_| read.next().flatten().ok_or_else(not_found)) {
+            Ok(revealed) => revealed,
+            Err(error) => {
+                answers.push(Err(error));
+                continue;
+            }
+        };
+        let mut answer = answer(cx, &reference.name, &revealed, with_decryption).await?;
         answer.name = Some(reference.spelling.clone());
         answer.selector = match &reference.selector {
             Selector::Latest => None,
             Selector::Number(number) => Some(format!(":{number}")),
             Selector::Label(label) => Some(format!(":{label}")),
         };
-        Ok(answer)
-    });
-    Ok(answers.collect())
+        answers.push(Ok(answer));
+    }
+    Ok(answers)
 }
 
 /// Returns the number of the version that a reference names.
@@ -124,23 +130,23 @@ pub(crate) fn no_version(name: &str, number: i64) -> Error {
 }
 
 /// Returns a version in the form of the answers to reads.
-pub(crate) fn answer(
+pub(crate) async fn answer(
     cx: &Context,
     name: &Name,
     revealed: &Revealed,
     with_decryption: Option<bool>,
-) -> Answer {
+) -> Result<Answer, Error> {
     let arn = name.arn(cx.scope());
     let version = &revealed.version;
-    Answer {
+    Ok(Answer {
         name: Some(name.shown().to_owned()),
         type_: Some(version.kind.clone()),
-        value: Some(revealed.value(&arn, with_decryption)),
+        value: Some(revealed.value(cx, &arn, with_decryption).await?),
         version: Some(version.number),
         selector: None,
         source_result: None,
         last_modified_date: Some(timestamp(version.modified_ms)),
         arn: Some(arn),
         data_type: Some(version.data_type.clone()),
-    }
+    })
 }

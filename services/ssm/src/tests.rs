@@ -128,14 +128,14 @@ fn an_overwrite_keeps_the_members_that_it_leaves_out() {
     store.ok(
         "PutParameter",
         json!({"Name": "a", "Value": "v1", "Type": "SecureString", "Description": "d",
-               "AllowedPattern": "v.*", "KeyId": "alias/mine",
+               "AllowedPattern": "v.*", "KeyId": "alias/aws/s3",
                "Tags": [{"Key": "k", "Value": "v"}]}),
     );
     store.memory.advance(1_000);
     let overwrite = json!({"Name": "a", "Value": "v2", "Overwrite": true});
     assert_eq!(store.ok("PutParameter", overwrite)["Version"], 2);
     let expected = json!({
-        "Name": "a", "ARN": format!("{ARN}/a"), "Type": "SecureString", "KeyId": "alias/mine",
+        "Name": "a", "ARN": format!("{ARN}/a"), "Type": "SecureString", "KeyId": "alias/aws/s3",
         "LastModifiedDate": 1_700_000_001, "LastModifiedUser": "arn:aws:iam::123456789012:root",
         "Description": "d", "AllowedPattern": "v.*", "Version": 2, "Tier": "Standard",
         "Policies": [], "DataType": "text",

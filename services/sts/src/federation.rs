@@ -31,6 +31,9 @@ pub(super) async fn token(
     let attributes = fitting(SessionAttributes::asked(tags(), &[], None))?;
     let mut facts = Facts::default();
     tags().for_each(|(key, value)| facts.add_request_tag(&key, &value));
+    for key in ["aws:resourcetag/", "aws:requesttag/", "aws:tagkeys"] {
+        facts.declare(key);
+    }
     let has_tags = !attributes.tags.is_empty();
     let tagging = has_tags.then_some("sts:TagSession");
     for action in ["sts:GetFederationToken"].into_iter().chain(tagging) {

@@ -103,6 +103,7 @@ fn attributes(caller: &Caller, input: &AssumeRoleRequest) -> Result<SessionAttri
         Identity::Root
         | Identity::User { .. }
         | Identity::Federated { .. }
+        | Identity::Anonymous
         | Identity::Service { .. } => asked,
     };
     fitting(given)
@@ -214,7 +215,10 @@ fn facts(input: &AssumeRoleRequest, attributes: &SessionAttributes, role: &IamEn
     for key in input.transitive_tag_keys.iter().flatten() {
         facts.add("sts:transitivetagkeys", key.as_str());
     }
-    facts.add_resource_tags(role);
+    facts.add_resource_tags("iam", &role.tags);
+    for key in ["sts:", "aws:requesttag/", "aws:tagkeys"] {
+        facts.declare(key);
+    }
     facts
 }
 
@@ -281,6 +285,7 @@ pub(super) fn session_owner(caller: &Caller, operation: &str) -> Result<Whose, A
         | Identity::User { .. }
         | Identity::Role { .. }
         | Identity::Federated { .. }
+        | Identity::Anonymous
         | Identity::Service { .. } => Err(ApiError::new(
             codes::ACCESS_DENIED,
             format!("Cannot call {operation} with session credentials"),

@@ -4,6 +4,7 @@
 //! `src/model.rs` has a type for each structure of an input or an output. Operations that Hearth
 //! does not have are in `model.json` by their name alone.
 
+mod actions;
 mod botocore;
 mod changes;
 mod errors;
@@ -36,6 +37,12 @@ pub(crate) fn write_all(package: Option<PathBuf>, check: bool) -> anyhow::Result
             files.iter().try_for_each(File::write)?;
         }
     }
+    let actions = actions_file(&root, &package)?;
+    if !check {
+        actions.write()?;
+    } else if !actions.is_committed() {
+        stale.push(actions);
+    }
     if !stale.is_empty() {
         let paths: Vec<_> = stale
             .iter()
@@ -61,8 +68,16 @@ pub(crate) fn add(
     wanted.extend(operations);
     let files = generate(&package, &version, &service, &wanted)?;
     files.iter().try_for_each(File::write)?;
+    actions_file(&root, &package)?.write()?;
     println!("{}: {} operations", service.display(), wanted.len());
     Ok(())
+}
+
+fn actions_file(root: &Path, package: &Path) -> anyhow::Result<File> {
+    Ok(File {
+        path: root.join("core/src/policy/actions.json"),
+        text: actions::text(package, &services(root)?)?,
+    })
 }
 
 /// Returns the root of the workspace, the botocore package and its version.

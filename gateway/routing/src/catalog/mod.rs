@@ -142,10 +142,16 @@ pub struct Record {
     policies: BTreeMap<Qualifier, Policy>,
     urls: BTreeMap<Qualifier, Arc<UrlConfig>>,
     event_invoke: BTreeMap<Qualifier, EventInvokeMembers>,
+    tags: BTreeMap<String, String>,
     edition: Edition,
 }
 
 impl Record {
+    /// Returns the function's tags, which policies can test.
+    pub fn tags(&self) -> &BTreeMap<String, String> {
+        &self.tags
+    }
+
     fn new(function: &Function, region: &str, quotas: &Quotas) -> Self {
         let serving = function.serving.as_ref().unwrap_or(&function.latest);
         let entry = |version: &FunctionVersion, state: &State| {
@@ -160,6 +166,7 @@ impl Record {
                 .map(|(n, version)| (*n, entry(&version.snapshot, &version.state)))
                 .collect(),
             aliases: function.aliases.clone(),
+            tags: function.tags.clone(),
             policies: function.attached.policies.clone(),
             urls: urls
                 .map(|(of, url)| (of.clone(), Arc::new(url.clone())))

@@ -3,6 +3,7 @@
 
 use hearth_aws_protocol::ApiError;
 use hearth_core::iam::LAMBDA_SERVICE;
+use hearth_core::policy::KNOWN;
 use hearth_kit::{Context, Question};
 use sha2::Digest as _;
 
@@ -88,18 +89,11 @@ async fn as_role(cx: &Context, head: &Head) -> Result<Context, ApiError> {
     let record = lambda.functions.lookups.find(&function, lambda.now()).await;
     let record = record.map_err(crate::errors::api_error)?;
     let entry = record.find(function.qualifier.as_ref(), 0);
-    let is_trusted = |role: &str| cx.platform.is_trusted(account, role, LAMBDA_SERVICE);
-    let entry = entry.filter(|entry| is_trusted(&entry.role));
-    let identity = entry.and_then(|entry| cx.platform.identity(account, &entry.role));
-    let (caller, permissions) =
-        identity.ok_or_else(|| match cx.platform.mirror().is_complete() {
-            true => ApiError::access_denied("The function's role cannot be assumed by Lambda."),
-            false => ApiError::service_unavailable("The function's role is not known here yet."),
-        })?;
-    Ok(Context {
-        caller,
-        permissions,
-        ..cx.clone()
+    let source = function.arn(region);
+    let role = entry.and_then(|entry| cx.assume_role(&entry.role, LAMBDA_SERVICE, &source).ok());
+    role.ok_or_else(|| match cx.platform.mirror().is_complete() {
+        true => ApiError::access_denied("The function's role cannot be assumed by Lambda."),
+        false => ApiError::service_unavailable("The function's role is not known here yet."),
     })
 }
 
@@ -114,8 +108,11 @@ async fn invoke(
     let target = resolve(cx.account(), &cx.region, name, None)?;
     let role = as_role(cx, head).await?;
     let resource = target.arn(&cx.region);
-    role.permissions
-        .ask(&Question::new("lambda:InvokeFunction", &resource))?;
+    role.authorize(&Question {
+        context: &[(KNOWN, "lambda:")],
+        ..Question::new("lambda:InvokeFunction", &resource)
+    })
+    .await?;
     let request_id = cx.uuid();
     let invocation = Invocation {
         caller: &role,

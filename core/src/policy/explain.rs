@@ -1,0 +1,93 @@
+//! The statements behind a decision, for error messages and for the policy simulator.
+
+use std::fmt;
+
+use super::{Effect, LANGUAGE, Policy, Request, Said, Statement, Values};
+
+/// A statement that denies a request, or that would allow it if a condition key were known.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Cause<'a> {
+    /// The position in the policy, from 1.
+    pub number: usize,
+    /// The statement.
+    pub statement: &'a Statement,
+    /// The key that Hearth cannot evaluate for this request, if the result depends on one.
+    pub unknown_key: Option<&'a str>,
+}
+
+/// Writes `statement "Sid"`, or `statement 2` for one without an id.
+impl fmt::Display for Cause<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.statement.sid.as_deref().filter(|sid| !sid.is_empty()) {
+            Some(sid) => write!(f, "statement \"{sid}\""),
+            None => write!(f, "statement {}", self.number),
+        }
+    }
+}
+
+impl Statement {
+    fn keys(&self) -> impl Iterator<Item = (&String, &Values)> {
+        self.condition.values().flatten()
+    }
+
+    fn unknown_key(&self, request: &Request<'_>) -> Option<&str> {
+        let mut keys = self.keys().map(|(key, _)| key.as_str());
+        keys.find(|key| request.is_unknown(key)).or_else(|| {
+            let values = self.keys().map(|(_, values)| values);
+            let texts = values.chain(&self.resource).chain(&self.not_resource);
+            let mut texts = texts.flat_map(Values::iter);
+            texts.find_map(|text| request.unknown_variable(text))
+        })
+    }
+}
+
+impl Policy {
+    /// Returns the first statement with this effect that applies, or would if unknown keys matched.
+    /// An `Allow` is returned only in the second case.
+    pub fn cause(&self, effect: Effect, request: &Request<'_>) -> Option<Cause<'_>> {
+        let has_variables = self.version == LANGUAGE;
+        self.statement
+            .iter()
+            .zip(1..)
+            .find_map(|(statement, number)| {
+                let applies = |if_unknown| {
+                    statement.reach_assuming(request, has_variables, if_unknown) > Said::Nothing
+                };
+                if statement.effect != effect || !applies(true) {
+                    return None;
+                }
+                let unknown_key = statement.unknown_key(request).filter(|_| !applies(false));
+                (effect == Effect::Deny || unknown_key.is_some()).then_some(Cause {
+                    number,
+                    statement,
+                    unknown_key,
+                })
+            })
+    }
+
+    /// Returns the effects of the statements that apply to a request.
+    pub fn effects(&self, request: &Request<'_>) -> Vec<Effect> {
+        let has_variables = self.version == LANGUAGE;
+        let all = self.statement.iter();
+        let applying = all.filter(|one| one.reach(request, has_variables) > Said::Nothing);
+        applying.map(|statement| statement.effect).collect()
+    }
+
+    /// Returns the condition keys that the request lacks, of the statements about its action and
+    /// resource.
+    pub fn missing_keys(&self, request: &Request<'_>) -> Vec<&str> {
+        let is_about = |statement: &&Statement| {
+            let mut unconditional = Statement::clone(statement);
+            unconditional.condition.clear();
+            unconditional.reach(request, self.version == LANGUAGE) > Said::Nothing
+        };
+        let keys = self
+            .statement
+            .iter()
+            .filter(is_about)
+            .flat_map(Statement::keys);
+        let keys = keys.map(|(key, _)| key.as_str());
+        keys.filter(|key| request.values(key).next().is_none())
+            .collect()
+    }
+}

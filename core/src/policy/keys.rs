@@ -1,0 +1,189 @@
+//! The condition keys that AWS sets for each action.
+//!
+//! A key that AWS would set and that a request does not have is *unknown*. An `Allow` that depends on
+//! it does not apply, and a `Deny` does. So a key that a service forgets never grants access.
+//!
+//! `cargo xtask models` writes `actions.json` from AWS's Service Authorization Reference:
+//! <https://docs.aws.amazon.com/service-authorization/latest/reference/>
+
+use std::collections::BTreeMap;
+use std::sync::LazyLock;
+
+use serde::Deserialize;
+
+use super::Request;
+use crate::Arn;
+
+/// The context entry that declares a key as evaluated, so that a missing value means "absent" and not
+/// "unknown". Its value is a key in lower case, a prefix such as [`RESOURCE_TAGS`], or `*`.
+pub const KNOWN: &str = "hearth:known";
+/// The prefix of the keys with the tags of the requested resource.
+pub const RESOURCE_TAGS: &str = "aws:resourcetag/";
+
+/// The keys that AWS sets for any action, and Hearth only where a request has them.
+const GLOBAL: [&str; 2] = ["aws:useragent", "aws:referer"];
+/// The key that AWS sets for the sessions of execution roles.
+const SOURCE_FUNCTION: &str = "lambda:sourcefunctionarn";
+/// The keys about tags, which an action that is newer than `actions.json` may have.
+const TAGS: [&str; 3] = [RESOURCE_TAGS, "aws:requesttag/", "aws:tagkeys"];
+
+/// An action of IAM.
+#[derive(Debug, Deserialize)]
+struct Action {
+    /// The types of its resources. A required type ends with `*`.
+    #[serde(default)]
+    resources: Vec<String>,
+    /// Its condition keys in lower case. A prefix ends with `/` or `:`.
+    #[serde(default)]
+    keys: Vec<String>,
+}
+
+impl Action {
+    fn find(name: &str) -> Option<&'static Self> {
+        static ALL: LazyLock<BTreeMap<String, Action>> = LazyLock::new(|| {
+            serde_json::from_str(include_str!("actions.json")).expect("a test reads the file")
+        });
+        ALL.get(&name.to_ascii_lowercase())
+    }
+}
+
+/// Whether a key, or a prefix of keys, includes `key`.
+fn includes(entry: &str, key: &str) -> bool {
+    entry == key || entry == "*" || (entry.ends_with(['/', ':']) && key.starts_with(entry))
+}
+
+impl Request<'_> {
+    fn service(&self) -> &str {
+        self.action.split(':').next().unwrap_or_default()
+    }
+
+    /// Whether AWS would set a condition key that this request has not evaluated.
+    pub(super) fn is_unknown(&self, key: &str) -> bool {
+        let key = key.to_ascii_lowercase();
+        let is_evaluated =
+            |(name, value): &(&str, &str)| *name == key || *name == KNOWN && includes(value, &key);
+        if self.context.iter().any(is_evaluated) {
+            return false;
+        }
+        if key == SOURCE_FUNCTION {
+            return self
+                .callers
+                .iter()
+                .any(|arn| arn.contains(":assumed-role/"));
+        }
+        GLOBAL.contains(&key.as_str())
+            || match Action::find(self.action) {
+                Some(action) => action.keys.iter().any(|entry| includes(entry, &key)),
+                None => {
+                    key.split(':').next() == Some(self.service())
+                        || TAGS.iter().any(|entry| includes(entry, &key))
+                }
+            }
+    }
+
+    /// Returns the first policy variable in a text whose key is unknown.
+    pub(super) fn unknown_variable<'t>(&self, text: &'t str) -> Option<&'t str> {
+        let variables = text.split("${").skip(1);
+        let mut keys = variables.filter_map(|rest| rest.split(['}', ',']).next().map(str::trim));
+        keys.find(|key| self.is_unknown(key))
+    }
+
+    /// Whether the request is about a resource that it does not name, and that `pattern` may match.
+    pub(super) fn may_be_about(&self, pattern: &str) -> bool {
+        if self.resource != "*" || pattern == "*" {
+            return false;
+        }
+        let service = Arn::parse(pattern).map_or("*", |arn| arn.service);
+        super::is_like(service, self.service()) && needs_resource(self.action)
+    }
+}
+
+/// Whether AWS authorizes an action for particular resources, and never for `*`.
+pub fn needs_resource(action: &str) -> bool {
+    let action = Action::find(action);
+    action.is_some_and(|action| action.resources.iter().any(|kind| kind.ends_with('*')))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+    use crate::policy::{Policy, Said};
+
+    const TOPIC: &str = "arn:aws:sns:us-east-1:000000000000:t";
+
+    /// Returns whether a statement applies as an `Allow`, and whether it applies as a `Deny`.
+    fn applies(mut statement: Value, resource: &str, context: &[(&str, &str)]) -> (bool, bool) {
+        let request = Request {
+            callers: &[],
+            action: "sns:Subscribe",
+            resource,
+            context,
+        };
+        statement["Action"] = json!("*");
+        let mut applies = |effect: &str| {
+            statement["Effect"] = json!(effect);
+            let text = json!({"Version": "2012-10-17", "Statement": statement}).to_string();
+            Policy::of_identity(&text).unwrap().said(&request) != Said::Nothing
+        };
+        (applies("Allow"), applies("Deny"))
+    }
+
+    fn condition(operator: &str, key: &str, value: &str) -> Value {
+        json!({"Resource": "*", "Condition": {operator: {key: value}}})
+    }
+
+    #[test]
+    fn an_unknown_key_denies_and_never_allows() {
+        let operators = [
+            "StringEquals",
+            "StringNotEquals",
+            "StringEqualsIfExists",
+            "ForAllValues:StringEquals",
+            "ForAnyValue:StringNotLike",
+            "Null",
+        ];
+        for operator in operators {
+            for key in ["sns:Protocol", "aws:ResourceTag/team", "aws:UserAgent"] {
+                let applies = applies(condition(operator, key, "true"), TOPIC, &[]);
+                assert_eq!(applies, (false, true), "{operator} {key}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_key_is_absent_if_it_was_evaluated_or_aws_does_not_set_it() {
+        let known = [(KNOWN, RESOURCE_TAGS)];
+        for key in ["aws:ResourceTag/team", "sqs:Other", "aws:SourceVpce"] {
+            let equals = condition("StringEquals", key, "a");
+            assert_eq!(applies(equals, TOPIC, &known), (false, false), "{key}");
+            let null = condition("Null", key, "true");
+            assert_eq!(applies(null, TOPIC, &known), (true, true), "{key}");
+        }
+    }
+
+    #[test]
+    fn a_variable_with_an_unknown_key_is_unknown() {
+        let variable = "${aws:ResourceTag/team, 't'}";
+        let arn = TOPIC.replace(":t", &format!(":{variable}"));
+        let context = [("aws:username", "t")];
+        for statement in [
+            condition("StringEquals", "aws:username", variable),
+            json!({"Resource": arn}),
+            json!({"NotResource": arn}),
+        ] {
+            assert_eq!(applies(statement, TOPIC, &context), (false, true));
+        }
+    }
+
+    #[test]
+    fn a_resource_that_is_not_named_may_be_any_of_its_service() {
+        assert_eq!(applies(json!({"Resource": TOPIC}), "*", &[]), (false, true));
+        let others = json!({"NotResource": TOPIC});
+        assert_eq!(applies(others, "*", &[]), (false, true));
+        let bucket = json!({"Resource": "arn:aws:s3:::b"});
+        assert_eq!(applies(bucket, "*", &[]), (false, false));
+        assert!(!needs_resource("sns:ListTopics"));
+    }
+}

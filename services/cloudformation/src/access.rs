@@ -1,0 +1,77 @@
+//! The authorization of CloudFormation's operations. A request may name its stack by name, by id, by a
+//! change set or by a resource. Policies are always asked about the id of the stack that is found.
+
+use hearth_aws_protocol::model::Operation;
+use hearth_core::Arn;
+use hearth_kit::{Checked, ConditionKeys, Context, Error, Members, TagsFuture};
+use serde_json::Value;
+
+use crate::{change_sets, describe, stacks};
+
+/// The service's name in trust policies.
+pub(crate) const PRINCIPAL: &str = "cloudformation.amazonaws.com";
+
+/// The keys whose values are members of the request.
+pub(crate) const KEYS: ConditionKeys = &[
+    ("cloudformation:changesetname", "ChangeSetName"),
+    (
+        "cloudformation:importresourcetypes",
+        "ResourcesToImport.ResourceType",
+    ),
+    ("cloudformation:rolearn", "RoleARN"),
+    ("cloudformation:stackpolicyurl", "StackPolicyURL"),
+    ("cloudformation:templateurl", "TemplateURL"),
+];
+
+/// Checks that the caller may run an operation with these members.
+pub(crate) fn authorize<'a>(
+    cx: &'a Context,
+    operation: &'static Operation,
+    members: &'a Members,
+) -> Checked<'a> {
+    Box::pin(async move {
+        if cx.caller.is_root() {
+            return Ok(());
+        }
+        let arns = Vec::from_iter(stack_arn(cx, members).await?);
+        cx.check_operation("cloudformation", operation, members, &arns)
+    })
+}
+
+/// Returns the ARN of the request's stack. That of a stack that does not exist ends with `/*`.
+async fn stack_arn(cx: &Context, members: &Members) -> Result<Option<String>, Error> {
+    let text = |name: &str| members.named.get(name).and_then(Value::as_str);
+    if let Some(name) = text("StackName") {
+        return Ok(Some(match stacks::find(cx, name).await? {
+            Some(stack) => stack.id,
+            None if name.starts_with("arn:") => name.to_owned(),
+            None => cx.arn("cloudformation", &format!("stack/{name}/*")),
+        }));
+    }
+    let stack = match (text("ChangeSetName"), text("PhysicalResourceId")) {
+        (Some(name), _) => change_sets::named(cx, None, name)
+            .await
+            .map(|(stack, _)| stack),
+        (_, Some(id)) => describe::owner_of(cx, id).await,
+        _ => return Ok(None),
+    };
+    match stack {
+        Ok(stack) => Ok(Some(stack.id)),
+        // The handler reports a missing stack, to callers who may use all stacks.
+        Err(error) if error.code().status < 500 => Ok(None),
+        Err(error) => Err(error),
+    }
+}
+
+/// Returns the tags of a stack.
+pub(crate) fn tags<'a>(cx: &'a Context, arn: Arn<'a>) -> TagsFuture<'a> {
+    Box::pin(async move {
+        let stack = stacks::find(cx, &arn.to_string()).await?;
+        let tags = stack.map(|stack| match stack.operation {
+            // A stack that is being created has only the tags of its operation.
+            Some(operation) if stack.current.tags.is_empty() => operation.target.tags,
+            _ => stack.current.tags,
+        });
+        Ok(Some(tags.unwrap_or_default()))
+    })
+}

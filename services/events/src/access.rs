@@ -1,0 +1,141 @@
+//! The authorization of EventBridge's operations. The policies of buses decide about services and
+//! about other accounts. Source:
+//! <https://docs.aws.amazon.com/eventbridge/latest/userguide/eb-use-conditions.html>
+
+use std::collections::BTreeSet;
+
+use hearth_aws_protocol::model::Operation;
+use hearth_core::Arn;
+use hearth_kit::authority::Facts;
+use hearth_kit::{
+    Checked, ConditionKeys, Context, Error, Identity, Members, Question, Tags, TagsFuture,
+};
+use serde_json::Value;
+
+use crate::documents::{Bus, Rule};
+use crate::names::{self, BusName, DEFAULT, Named, bus_arn};
+
+/// The keys whose values are members of the request.
+pub(crate) const KEYS: ConditionKeys = &[("events:targetarn", "Targets.Arn")];
+/// The fields of events and patterns that policies can test.
+const FIELDS: [(&str, &str); 5] = [
+    ("events:source", "/source"),
+    ("events:detail-type", "/detail-type"),
+    ("events:detail.service", "/detail/service"),
+    ("events:detail.eventtypecode", "/detail/eventTypeCode"),
+    (
+        "events:detail.useridentity.principalid",
+        "/detail/userIdentity/principalId",
+    ),
+];
+
+/// Checks that the caller may run an operation with these members.
+pub(crate) fn authorize<'a>(
+    cx: &'a Context,
+    operation: &'static Operation,
+    members: &'a Members,
+) -> Checked<'a> {
+    Box::pin(async move {
+        let entries = members.named.get("Entries").and_then(Value::as_array);
+        if let Some(entries) = entries.filter(|_| operation.name == "PutEvents") {
+            return check_entries(cx, entries);
+        }
+        let action = format!("events:{}", operation.name);
+        let (bus, resource) = names::resource(cx, operation.name, &members.named);
+        let facts = match operation.name {
+            "PutRule" => pattern_keys(members.named.get("EventPattern").and_then(Value::as_str)),
+            _ => Facts::default(),
+        };
+        check(cx, &bus, &action, &resource, &facts.context())?;
+        cx.check_tag_on_create(&action, &resource, members)
+    })
+}
+
+/// Authorizes each event by itself, so that an allowed source does not admit others of its batch.
+fn check_entries(cx: &Context, entries: &[Value]) -> Result<(), Error> {
+    let mut seen = BTreeSet::new();
+    for entry in entries {
+        let [name, source, kind] =
+            ["EventBusName", "Source", "DetailType"].map(|of| entry[of].as_str());
+        if !seen.insert([name, source, kind]) {
+            continue;
+        }
+        let bus = BusName::of(cx, name);
+        // Services put their events on the default bus of the account that they are about.
+        let is_service = matches!(cx.caller.identity, Identity::Service { .. });
+        if is_service && bus.account == *cx.account() && bus.name == DEFAULT {
+            continue;
+        }
+        let context = [
+            ("events:source", source.unwrap_or_default()),
+            ("events:detail-type", kind.unwrap_or_default()),
+            ("events:eventbusinvocation", "false"),
+        ];
+        let resource = bus_arn(&bus.home(cx), &bus.name);
+        check(cx, &bus, "events:PutEvents", &resource, &context)?;
+    }
+    Ok(())
+}
+
+/// Returns the keys of a rule's pattern. A field that is not a list of strings stays unknown.
+fn pattern_keys(pattern: Option<&str>) -> Facts {
+    let mut facts = Facts::default();
+    let Some(pattern) = pattern.filter(|text| !text.is_empty()) else {
+        FIELDS.iter().for_each(|(key, _)| facts.declare(*key));
+        return facts;
+    };
+    let parsed = serde_json::from_str::<Value>(pattern).ok();
+    let Some(parsed) = parsed.filter(|_| !pattern.contains("$or")) else {
+        return facts;
+    };
+    for (key, pointer) in FIELDS {
+        match parsed.pointer(pointer) {
+            None => facts.declare(key),
+            Some(Value::Array(values)) if values.iter().all(Value::is_string) => {
+                values
+                    .iter()
+                    .filter_map(Value::as_str)
+                    .for_each(|value| facts.add(key, value));
+            }
+            Some(_) => {}
+        }
+    }
+    facts
+}
+
+/// Checks one action. The root is not asked about its own buses; another account's must allow it.
+fn check(
+    cx: &Context,
+    bus: &BusName,
+    action: &str,
+    resource: &str,
+    context: &[(&str, &str)],
+) -> Result<(), Error> {
+    let policy = bus.home(cx).watched::<Bus>(&bus.name);
+    let question = Question {
+        policy: policy.as_deref().and_then(Option::as_ref),
+        is_own: bus.account == *cx.account(),
+        context,
+        ..Question::new(action, resource)
+    };
+    if cx.caller.is_root() && !question.is_own && !cx.permissions.is_let(&question) {
+        return Err(Error::access_denied(format!(
+            "User: {} is not authorized to perform: {action} on resource: {resource}",
+            cx.caller.arn()
+        )));
+    }
+    cx.permissions.ask(&question)
+}
+
+/// Returns the tags of a bus or a rule. Other resources have none.
+pub(crate) fn tags<'a>(cx: &'a Context, arn: Arn<'a>) -> TagsFuture<'a> {
+    Box::pin(async move {
+        match Named::of_arn(&arn.to_string()) {
+            Some(Named::Bus(bus)) => cx.tags::<Bus>(&bus.name).await,
+            Some(Named::Rule(bus, rule)) => {
+                cx.tags::<Rule>(&names::document(&bus.name, &rule)).await
+            }
+            None => Ok(Some(Tags::new())),
+        }
+    })
+}

@@ -1,0 +1,206 @@
+//! The authorization of a service's operations. Clients, gRPC methods and other services all pass
+//! through [`Service::authorize`].
+
+use std::pin::Pin;
+use std::sync::Arc;
+
+use hearth_aws_protocol::model::Operation;
+use hearth_core::Arn;
+use serde_json::{Map, Value};
+
+use crate::conditions::{ConditionKeys, RequestPermissions, Tags, has_tags};
+use crate::principals::passed_roles;
+use crate::{Context, Error, Members, Permissions, Scope, Service};
+
+/// The function that names the resources of a request, by ARN. Its arguments are the scope, the
+/// operation and the members of the input. Policies are asked for each of the resources. An empty
+/// list stands for `*`. If AWS requires a resource for the action, each `Deny` of the service's
+/// resources then applies.
+pub type Resources = fn(Scope<'_>, &str, &Map<String, Value>) -> Vec<String>;
+
+/// The function that checks the permission for a request of a service with rules of its own. It
+/// replaces the question about each of the [`Resources`]. It may run again with more condition keys.
+pub type Authorize = for<'a> fn(&'a Context, &'static Operation, &'a Members) -> Checked<'a>;
+/// The end of that check.
+pub type Checked<'a> = Pin<Box<dyn Future<Output = Result<(), Error>> + Send + 'a>>;
+
+/// The function that reads the tags of one of the service's resources, in the context of its owner.
+/// A missing resource has no tags. `None` leaves the tags unknown.
+pub type ReadTags = for<'a> fn(&'a Context, Arn<'a>) -> TagsFuture<'a>;
+/// The result of [`ReadTags`].
+pub type TagsFuture<'a> = Pin<Box<dyn Future<Output = Result<Option<Tags>, Error>> + Send + 'a>>;
+
+/// The parts of a service that authorization needs.
+pub(crate) struct AccessRules {
+    resources: Resources,
+    authorize: Option<Authorize>,
+    keys: ConditionKeys,
+    tags: Option<ReadTags>,
+}
+
+impl AccessRules {
+    pub(crate) fn new(resources: Resources) -> Self {
+        Self {
+            resources,
+            authorize: None,
+            keys: &[],
+            tags: None,
+        }
+    }
+}
+
+impl Service {
+    /// Checks permissions by rules of the service's own.
+    #[must_use]
+    pub fn authorizing(mut self, authorize: Authorize) -> Self {
+        self.access.authorize = Some(authorize);
+        self
+    }
+
+    /// Sets the service's condition keys. Those that AWS has beside them are unknown.
+    #[must_use]
+    pub fn with_keys(mut self, keys: ConditionKeys) -> Self {
+        self.access.keys = keys;
+        self
+    }
+
+    /// Sets the source of `aws:ResourceTag`. Without one, the key is unknown.
+    #[must_use]
+    pub fn tagged(mut self, tags: ReadTags) -> Self {
+        self.access.tags = Some(tags);
+        self
+    }
+
+    /// Returns the service's name in actions and ARNs.
+    fn namespace(&self) -> &'static str {
+        match self.model.name {
+            "cloudcontrolapi" => "cloudformation",
+            "monitoring" => "cloudwatch",
+            name => name,
+        }
+    }
+
+    /// Returns the tags of a resource, if it is one of this service.
+    ///
+    /// # Errors
+    /// The documents cannot be read.
+    pub async fn tags(&self, owner: &Context, arn: Arn<'_>) -> Result<Option<Tags>, Error> {
+        match self.access.tags.filter(|_| arn.service == self.namespace()) {
+            Some(tags) => tags(owner, arn).await,
+            None => Ok(None),
+        }
+    }
+
+    /// Checks that the caller may run an operation with these members, and may pass each role that they
+    /// name.
+    ///
+    /// # Errors
+    /// The caller's policies do not allow it, or documents cannot be read.
+    pub async fn authorize(
+        &self,
+        cx: &Context,
+        operation: &'static Operation,
+        members: &Members,
+    ) -> Result<(), Error> {
+        let (service, keys) = (self.namespace(), self.access.keys);
+        let permissions = RequestPermissions::new(cx.permissions.clone());
+        let permissions =
+            Arc::new(permissions.with_input(service, keys, operation, &members.named));
+        let mut with_keys = cx.clone();
+        with_keys.permissions = Permissions::shared(Arc::clone(&permissions) as _);
+        loop {
+            let checked = match self.access.authorize {
+                Some(authorize) => authorize(&with_keys, operation, members).await,
+                None => {
+                    let arns = (self.access.resources)(cx.scope(), operation.name, &members.named);
+                    with_keys.check_operation(service, operation, members, &arns)
+                }
+            };
+            match checked {
+                Ok(()) => return self.check_roles(cx, operation, members).await,
+                Err(_) if permissions.load_tags(cx).await? => {}
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
+    async fn check_roles(
+        &self,
+        cx: &Context,
+        operation: &Operation,
+        members: &Members,
+    ) -> Result<(), Error> {
+        let service = self.namespace();
+        // Their operations are about roles, and do not give them to a service.
+        if matches!(service, "iam" | "sts") {
+            return Ok(());
+        }
+        let roles = operation
+            .input
+            .map(|shape| passed_roles(shape, &members.named));
+        for role in roles.into_iter().flatten() {
+            cx.check_pass_role(role, &format!("{service}.amazonaws.com"))
+                .await?;
+        }
+        Ok(())
+    }
+}
+
+impl Context {
+    /// Checks the action of an operation on each of some resources without resource policies, or on
+    /// `*` if there are none.
+    ///
+    /// # Errors
+    /// The caller's policies do not allow it.
+    pub fn check_operation(
+        &self,
+        service: &str,
+        operation: &Operation,
+        members: &Members,
+        resources: &[String],
+    ) -> Result<(), Error> {
+        let action = format!("{service}:{}", operation.name);
+        let any = resources.is_empty().then_some("*");
+        for resource in resources.iter().map(String::as_str).chain(any) {
+            self.permissions.check(&action, resource)?;
+            self.check_tag_on_create(&action, resource, members)?;
+        }
+        Ok(())
+    }
+
+    /// Checks the permission to tag a resource that a request creates with tags. Otherwise a caller
+    /// could choose tags that give others more permissions.
+    ///
+    /// # Errors
+    /// The caller's policies do not allow it.
+    pub fn check_tag_on_create(
+        &self,
+        action: &str,
+        resource: &str,
+        members: &Members,
+    ) -> Result<(), Error> {
+        match TAG_ON_CREATE.iter().find(|(create, _)| *create == action) {
+            Some((_, tag)) if has_tags(&members.named) => self.permissions.check(tag, resource),
+            _ => Ok(()),
+        }
+    }
+}
+
+/// The actions that need a second one if the request has tags, by their services' API references.
+const TAG_ON_CREATE: [(&str, &str); 12] = [
+    ("cloudwatch:PutCompositeAlarm", "cloudwatch:TagResource"),
+    ("cloudwatch:PutDashboard", "cloudwatch:TagResource"),
+    ("cloudwatch:PutMetricAlarm", "cloudwatch:TagResource"),
+    ("ecr:CreateRepository", "ecr:TagResource"),
+    ("events:CreateEventBus", "events:TagResource"),
+    ("events:PutRule", "events:TagResource"),
+    (
+        "firehose:CreateDeliveryStream",
+        "firehose:TagDeliveryStream",
+    ),
+    ("kms:CreateKey", "kms:TagResource"),
+    ("secretsmanager:CreateSecret", "secretsmanager:TagResource"),
+    ("sns:CreateTopic", "sns:TagResource"),
+    ("sqs:CreateQueue", "sqs:TagQueue"),
+    ("ssm:PutParameter", "ssm:AddTagsToResource"),
+];

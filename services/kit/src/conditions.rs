@@ -1,0 +1,232 @@
+//! The condition keys of a request: its tags, the members that policies can test, and the tags of its
+//! resources.
+//!
+//! [`Service::authorize`](crate::Service::authorize) adds them to every question that a service asks.
+//! The tags of a resource may need IO. So they are unknown at first, which never grants access, and
+//! are read only if the request is then denied.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use hearth_aws_protocol::model::Operation;
+use hearth_aws_protocol::shape::Shape;
+use hearth_core::Arn;
+use hearth_core::policy::{KNOWN, RESOURCE_TAGS, needs_resource};
+use serde_json::{Map, Value};
+
+use crate::authority::Facts;
+use crate::{Context, Error, Judge, Permissions, Question};
+
+/// The tags of a resource, by key.
+pub type Tags = BTreeMap<String, String>;
+
+/// Condition keys in lower case, each with the input member that has its values:
+/// `("lambda:subnetids", "VpcConfig.SubnetIds")`. A path continues in each item of a list.
+///
+/// An operation without that member leaves the key unknown. An empty path declares that the key is
+/// absent unless the service's own authorization sets it.
+pub type ConditionKeys = &'static [(&'static str, &'static str)];
+
+/// The members with the tags that a request sets or removes.
+const TAG_MEMBERS: [&str; 6] = [
+    "Tags",
+    "tags",
+    "TagKeys",
+    "tagKeys",
+    "UserPoolTags",
+    "TagSpecifications.Tags",
+];
+/// The most resources of one request whose tags are read. `DeleteAlarms` has 100.
+const RESOURCES_MAX: usize = 128;
+
+/// Returns the values at a path of members.
+fn values_at<'a>(members: &'a Map<String, Value>, path: &str) -> Vec<&'a Value> {
+    let (first, rest) = path.split_once('.').unwrap_or((path, ""));
+    let values = match members.get(first) {
+        None => &[],
+        Some(Value::Array(items)) => items.as_slice(),
+        Some(one) => std::slice::from_ref(one),
+    };
+    if rest.is_empty() {
+        return values.iter().collect();
+    }
+    let inner = values.iter().filter_map(Value::as_object);
+    inner.flat_map(|inner| values_at(inner, rest)).collect()
+}
+
+/// Returns the condition keys that the input of an operation sets.
+fn request_keys(table: ConditionKeys, operation: &Operation, input: &Map<String, Value>) -> Facts {
+    let mut facts = Facts::default();
+    let members = operation.input.map(Shape::members).unwrap_or_default();
+    for &(key, path) in table {
+        let first = path.split('.').next();
+        if path.is_empty() || members.iter().any(|member| Some(member.name) == first) {
+            facts.declare(key);
+        }
+        for value in values_at(input, path) {
+            match value {
+                Value::String(text) => facts.add(key, text.clone()),
+                Value::Bool(_) | Value::Number(_) => facts.add(key, value.to_string()),
+                Value::Null | Value::Array(_) | Value::Object(_) => {}
+            }
+        }
+    }
+    facts.declare("aws:requesttag/");
+    facts.declare("aws:tagkeys");
+    for path in TAG_MEMBERS {
+        let is_map = input.get(path).is_some_and(Value::is_object);
+        for tags in values_at(input, path) {
+            add_request_tags(&mut facts, tags, is_map);
+        }
+    }
+    facts
+}
+
+/// Adds a map of tags, one tag with a key and a value, or the key of a tag that is removed.
+fn add_request_tags(facts: &mut Facts, tags: &Value, is_map: bool) {
+    let text = |names: [&str; 3]| names.iter().find_map(|name| tags.get(name)?.as_str());
+    match tags {
+        Value::String(key) => facts.add("aws:tagkeys", key.clone()),
+        Value::Object(map) if is_map => {
+            for (key, value) in map {
+                facts.add_request_tag(key, value.as_str().unwrap_or_default());
+            }
+        }
+        _ => facts.add_request_tag(
+            text(["Key", "TagKey", "key"]).unwrap_or_default(),
+            text(["Value", "TagValue", "value"]).unwrap_or_default(),
+        ),
+    }
+}
+
+/// Whether a request gives tags to the resource that it creates.
+pub(crate) fn has_tags(input: &Map<String, Value>) -> bool {
+    let mut all = TAG_MEMBERS.iter().flat_map(|path| values_at(input, path));
+    all.any(|tags| tags.as_object().is_some_and(|tags| !tags.is_empty()))
+}
+
+/// A caller's permissions with the condition keys of one request.
+pub(crate) struct RequestPermissions {
+    caller: Permissions,
+    /// The service whose actions have the keys of the request.
+    service: &'static str,
+    keys: Facts,
+    resources: Mutex<ResourceTags>,
+}
+
+#[derive(Default)]
+struct ResourceTags {
+    /// The keys with the tags of each resource that was looked up.
+    loaded: BTreeMap<String, Facts>,
+    /// The resource of the last question that was denied without its tags.
+    wanted: Option<String>,
+}
+
+impl RequestPermissions {
+    /// Adds only the tags of resources.
+    pub(crate) fn new(caller: Permissions) -> Self {
+        Self {
+            caller,
+            service: "",
+            keys: Facts::default(),
+            resources: Mutex::default(),
+        }
+    }
+
+    /// Adds the keys of an operation's input, too.
+    pub(crate) fn with_input(
+        mut self,
+        service: &'static str,
+        table: ConditionKeys,
+        operation: &Operation,
+        input: &Map<String, Value>,
+    ) -> Self {
+        self.service = service;
+        self.keys = request_keys(table, operation, input);
+        self
+    }
+
+    fn resources(&self) -> MutexGuard<'_, ResourceTags> {
+        self.resources
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Reads the tags that the last denied question lacked. Returns whether to ask again.
+    pub(crate) async fn load_tags(&self, cx: &Context) -> Result<bool, Error> {
+        let wanted = self.resources().wanted.take();
+        let Some(resource) = wanted.filter(|_| self.resources().loaded.len() < RESOURCES_MAX)
+        else {
+            return Ok(false);
+        };
+        let mut facts = Facts::default();
+        if let Some(arn) = Arn::parse(&resource) {
+            let owner = arn.owner().unwrap_or_else(|| cx.account().clone());
+            if let Some(tags) = cx.platform.tags(&cx.of_owner(&owner), arn).await? {
+                facts.add_resource_tags(arn.service, &tags);
+            }
+        }
+        self.resources().loaded.insert(resource, facts);
+        Ok(true)
+    }
+
+    fn evaluate<T>(
+        &self,
+        question: &Question<'_>,
+        ask: impl FnOnce(&Question<'_>) -> T,
+        is_allowed: impl FnOnce(&T) -> bool,
+    ) -> T {
+        let mut resources = self.resources();
+        let mut context = question.context.to_vec();
+        if question.action.split(':').next() == Some(self.service) {
+            context.extend(self.keys.iter());
+        }
+        let tags = resources.loaded.get(question.resource);
+        context.extend(tags.into_iter().flat_map(Facts::iter));
+        if question.resource == "*" && !needs_resource(question.action) {
+            context.push((KNOWN, RESOURCE_TAGS));
+        }
+        let lacks_tags = tags.is_none() && !context.contains(&(KNOWN, RESOURCE_TAGS));
+        let result = ask(&Question {
+            context: &context,
+            ..*question
+        });
+        if lacks_tags && !is_allowed(&result) {
+            resources.wanted = Some(question.resource.to_owned());
+        }
+        result
+    }
+}
+
+impl Judge for RequestPermissions {
+    fn check(&self, question: &Question<'_>) -> Result<(), Error> {
+        self.evaluate(question, |full| self.caller.ask(full), Result::is_ok)
+    }
+
+    fn is_let(&self, question: &Question<'_>) -> bool {
+        self.evaluate(question, |full| self.caller.is_let(full), |is_let| *is_let)
+    }
+}
+
+impl Context {
+    /// Checks a permission that a handler needs beside that for its operation. Unlike
+    /// [`Permissions::ask`], this reads the resource's tags if policies need them.
+    ///
+    /// # Errors
+    /// The policies do not allow the action, or the tags cannot be read.
+    pub async fn authorize(&self, question: &Question<'_>) -> Result<(), Error> {
+        let permissions = RequestPermissions::new(self.permissions.clone());
+        let checked = permissions.check(question);
+        match checked.is_err() && permissions.load_tags(self).await? {
+            true => permissions.check(question),
+            false => checked,
+        }
+    }
+
+    /// Returns the tags of a document, for [`Service::tagged`](crate::Service::tagged). A missing
+    /// document has no tags.
+    pub async fn tags<T: crate::Stored>(&self, name: &str) -> Result<Option<Tags>, Error> {
+        let found = self.get::<T>(name).await?;
+        Ok(Some(found.map(|found| found.tags).unwrap_or_default()))
+    }
+}

@@ -1,0 +1,224 @@
+//! The identities with which a service calls other services. There are four:
+//!
+//! - The caller of the request, directly or [through the service](Context::via).
+//! - A [role](Context::assume_role) that a caller has passed to the service.
+//! - The [service principal](Context::of_service), which resource policies must allow.
+//! - A [service-linked identity](Context::service_linked), for resources that the service manages.
+//!
+//! Deliveries, background work and requests at a service's own URLs start with an
+//! [anonymous](Context::of_owner) context. It can read the account's documents, and call nothing.
+
+use hearth_aws_protocol::shape::{Kind, Shape};
+use hearth_core::ids::AccountId;
+use hearth_core::policy::is_like;
+use serde_json::{Map, Value};
+
+use crate::{Caller, Context, Error, Failure, Identity, Judge, Permissions, Question};
+
+impl Context {
+    fn with_identity(&self, caller: Caller, permissions: Permissions) -> Self {
+        Self {
+            caller,
+            permissions,
+            ..self.clone()
+        }
+    }
+
+    /// Returns an anonymous context for the documents of an account. It has no permissions.
+    #[must_use]
+    pub fn of_owner(&self, account: &AccountId) -> Self {
+        self.with_identity(Caller::anonymous(account.clone()), Permissions::none())
+    }
+
+    /// Returns the context of work that a service does for one of the account's resources, such as a
+    /// topic. `service` is its name in policies: `sns.amazonaws.com`. The policies of the resources that
+    /// it uses must allow it.
+    #[must_use]
+    pub fn of_service(&self, service: &str, source_arn: &str) -> Self {
+        let caller = Caller::service(self.account(), service, source_arn);
+        let permissions = self.platform.permissions(&caller);
+        self.with_identity(caller, permissions)
+    }
+
+    /// Returns the context in which a service uses a role of this account for one of its resources.
+    /// The role's existence and trust policy are checked at each use.
+    ///
+    /// # Errors
+    /// `AccessDeniedException` if the role does not exist or does not trust the service.
+    pub fn assume_role(
+        &self,
+        role: &str,
+        service: &str,
+        source_arn: &str,
+    ) -> Result<Self, Failure> {
+        let assumed = self
+            .platform
+            .assume_role(self.account(), role, service, source_arn);
+        let (caller, permissions) = assumed.ok_or_else(|| {
+            let text = format!("The role {role} does not exist or does not trust {service}.");
+            Failure::new("AccessDeniedException", text, 403)
+        })?;
+        Ok(self.with_identity(caller, permissions))
+    }
+
+    /// Returns the context of the caller who started an operation that outlasts its request. `arn` is
+    /// that of a user or role of this account, or `None` for the account's root. A caller that was
+    /// deleted since has no permissions.
+    #[must_use]
+    pub fn resume_as(&self, arn: Option<&str>) -> Self {
+        let root = || Some((Caller::root(self.account().clone()), Permissions::all()));
+        match arn.map_or_else(root, |arn| self.platform.identity(self.account(), arn)) {
+            Some((caller, permissions)) => self.with_identity(caller, permissions),
+            None => self.of_owner(self.account()),
+        }
+    }
+
+    /// Returns a context that may run `actions` on the account's resources that match `resource`, and
+    /// nothing else. Both may have wildcards. It corresponds to a service-linked role of AWS, and is
+    /// for resources that the service manages or whose use was authorized when they were configured.
+    #[must_use]
+    pub fn service_linked(
+        &self,
+        service: &str,
+        actions: &'static [&'static str],
+        resource: &str,
+    ) -> Self {
+        let resource = resource.to_owned();
+        let caller = Caller::service(self.account(), service, &resource);
+        let permissions = Permissions::decided_by(ServiceLinked { actions, resource });
+        self.with_identity(caller, permissions)
+    }
+
+    /// Returns the context in which a service, such as `secretsmanager`, makes requests for the caller
+    /// with the caller's permissions. AWS calls this a forward access session.
+    #[must_use]
+    pub fn via(&self, service: &str) -> Self {
+        let forwarded = Forwarded {
+            caller: self.permissions.clone(),
+            principal: format!("{service}.amazonaws.com"),
+            endpoint: format!("{service}.{}.amazonaws.com", self.region),
+        };
+        self.with_identity(self.caller.clone(), Permissions::decided_by(forwarded))
+    }
+
+    /// Rejects a call to another service from an anonymous context.
+    pub fn check_identity(&self) -> Result<(), Error> {
+        match self.caller.identity {
+            Identity::Anonymous => Err(Error::access_denied(
+                "The request has no identity: its caller or role does not exist or cannot be assumed.",
+            )),
+            _ => Ok(()),
+        }
+    }
+
+    /// Checks `iam:PassRole` for a role that the caller gives to a service such as `sns.amazonaws.com`.
+    /// [`Service::authorize`](crate::Service::authorize) does so for all members that name roles, so
+    /// a handler needs this only for roles in maps and documents.
+    ///
+    /// # Errors
+    /// The caller's policies do not allow it.
+    pub async fn check_pass_role(&self, role: &str, service: &str) -> Result<(), Error> {
+        self.authorize(&Question {
+            context: &[("iam:passedtoservice", service)],
+            ..Question::new("iam:PassRole", role)
+        })
+        .await
+    }
+}
+
+struct ServiceLinked {
+    actions: &'static [&'static str],
+    resource: String,
+}
+
+impl Judge for ServiceLinked {
+    fn check(&self, question: &Question<'_>) -> Result<(), Error> {
+        let (action, resource) = (question.action, question.resource);
+        self.is_let(question).then_some(()).ok_or_else(|| {
+            Error::access_denied(format!(
+                "The service is not authorized to perform: {action} on resource: {resource}"
+            ))
+        })
+    }
+
+    fn is_let(&self, question: &Question<'_>) -> bool {
+        let has_action = |action: &&str| is_like(action, question.action);
+        question.is_own
+            && self.actions.iter().any(has_action)
+            && is_like(&self.resource, question.resource)
+    }
+}
+
+/// The permissions of a caller whose request a service forwards.
+struct Forwarded {
+    caller: Permissions,
+    principal: String,
+    endpoint: String,
+}
+
+impl Forwarded {
+    /// Adds this service to the chain. Later services of the chain have added their keys already.
+    fn evaluate<T>(&self, question: &Question<'_>, ask: impl FnOnce(&Question<'_>) -> T) -> T {
+        let mut context = question.context.to_vec();
+        if !context.iter().any(|(key, _)| *key == "aws:calledvia") {
+            context.push(("aws:viaawsservice", "true"));
+            context.push(("aws:calledvialast", &self.principal));
+            context.push(("kms:viaservice", &self.endpoint));
+        }
+        context.retain(|(key, _)| *key != "aws:calledviafirst");
+        context.push(("aws:calledviafirst", &self.principal));
+        context.push(("aws:calledvia", &self.principal));
+        ask(&Question {
+            context: &context,
+            ..*question
+        })
+    }
+}
+
+impl Judge for Forwarded {
+    fn check(&self, question: &Question<'_>) -> Result<(), Error> {
+        self.evaluate(question, |full| self.caller.ask(full))
+    }
+
+    fn is_let(&self, question: &Question<'_>) -> bool {
+        self.evaluate(question, |full| self.caller.is_let(full))
+    }
+}
+
+/// Returns the roles that the members of an input name, at any depth.
+pub(crate) fn passed_roles<'a>(shape: &Shape, input: &'a Map<String, Value>) -> Vec<&'a str> {
+    let mut roles = Vec::new();
+    for member in shape.members() {
+        match input.get(member.name) {
+            Some(Value::String(role)) if is_role(member.name) && !role.is_empty() => {
+                roles.push(role.as_str());
+            }
+            Some(value) => collect_roles(member.shape, value, &mut roles),
+            None => {}
+        }
+    }
+    roles
+}
+
+fn collect_roles<'a>(shape: &Shape, value: &'a Value, roles: &mut Vec<&'a str>) {
+    match (&shape.kind, value) {
+        (Kind::Structure { .. }, Value::Object(input)) => roles.extend(passed_roles(shape, input)),
+        (Kind::List { member, .. }, Value::Array(items)) => {
+            items
+                .iter()
+                .for_each(|item| collect_roles(member, item, roles));
+        }
+        (Kind::Map { value: shape, .. }, Value::Object(entries)) => {
+            entries
+                .values()
+                .for_each(|item| collect_roles(shape, item, roles));
+        }
+        _ => {}
+    }
+}
+
+/// Whether a member has the ARN of a role, by the names that AWS's models use.
+fn is_role(member: &str) -> bool {
+    let endings = ["RoleArn", "RoleARN", "roleArn", "SnsCallerArn"];
+    member == "Role" || endings.iter().any(|ending| member.ends_with(ending))
+}

@@ -1,0 +1,98 @@
+//! Lambda's condition keys, and the tags of its resources. Source:
+//! <https://docs.aws.amazon.com/service-authorization/latest/reference/list_awslambda.html>
+
+use hearth_aws_protocol::ApiError;
+use hearth_core::Arn;
+use hearth_core::error::ErrorCode;
+use hearth_core::mapping::Mapping;
+use hearth_core::name::FunctionRef;
+use hearth_core::provider::CapacityProvider;
+use hearth_core::signing::SigningConfig;
+use hearth_core::vpc::Subnet;
+use hearth_kit::authority::Facts;
+use hearth_kit::{ConditionKeys, Context, Tags, TagsFuture};
+use serde_json::{Map, Value};
+
+use crate::errors::api_error;
+use crate::names::resolve;
+use crate::part::lambda;
+
+/// The keys whose values are in the request.
+pub(crate) const KEYS: ConditionKeys = &[
+    ("lambda:codesigningconfigarn", "CodeSigningConfigArn"),
+    ("lambda:eventsourcetoken", ""),
+    ("lambda:functionurlauthtype", "AuthType"),
+    ("lambda:functionurlauthtype", "FunctionUrlAuthType"),
+    ("lambda:invokedviafunctionurl", ""),
+    ("lambda:layer", "Layers"),
+    ("lambda:principal", "Principal"),
+    ("lambda:securitygroupids", "VpcConfig.SecurityGroupIds"),
+    ("lambda:subnetids", "VpcConfig.SubnetIds"),
+];
+
+/// Returns the keys whose values are in stored documents.
+pub(crate) async fn stored_keys(
+    cx: &Context,
+    operation: &str,
+    function: Option<&FunctionRef>,
+    members: &Map<String, Value>,
+) -> Result<Facts, ApiError> {
+    let mut facts = Facts::default();
+    if cx.caller.is_root() {
+        return Ok(facts);
+    }
+    let text = |name: &str| members.get(name).and_then(Value::as_str);
+    let named = |name: &str| resolve(cx.account(), &cx.region, name, None).ok();
+    if matches!(operation, "CreateFunction" | "UpdateFunctionConfiguration") {
+        facts.declare("lambda:vpcids");
+        // All subnets of a function are in one VPC.
+        let config = members.get("VpcConfig");
+        if let Some(id) = config.and_then(|config| config["SubnetIds"][0].as_str())
+            && let Some(subnet) = cx.get::<Subnet>(id).await?
+        {
+            facts.add("lambda:vpcids", subnet.value.vpc);
+        }
+    } else if operation.contains("EventSourceMapping") {
+        facts.declare("lambda:functionarn");
+        let stored = match text("UUID") {
+            Some(id) => cx.get::<Mapping>(id).await?,
+            None => None,
+        };
+        let stored = stored.map(|mapping| FunctionRef {
+            account: cx.account().clone(),
+            name: mapping.value.function,
+            qualifier: mapping.value.qualifier,
+        });
+        if let Some(function) = text("FunctionName").and_then(named).or(stored) {
+            facts.add("lambda:functionarn", function.arn(&cx.region));
+        }
+    } else if let Some(function) = function.filter(|_| operation.contains("FunctionUrl")) {
+        facts.add("lambda:functionarn", function.arn(&cx.region));
+    }
+    Ok(facts)
+}
+
+/// Returns the tags of a resource. Versions and aliases have those of their function. They come from
+/// the catalog, so invocations need no controller.
+pub(crate) fn tags<'a>(cx: &'a Context, arn: Arn<'a>) -> TagsFuture<'a> {
+    Box::pin(async move {
+        match arn.typed() {
+            ("function", id) => {
+                let name = id.split(':').next().unwrap_or_default();
+                let Ok(function) = resolve(cx.account(), &cx.region, name, None) else {
+                    return Ok(None);
+                };
+                let lambda = lambda(cx);
+                match lambda.functions.lookups.find(&function, lambda.now()).await {
+                    Ok(record) => Ok(Some(record.tags().clone())),
+                    Err(error) if error.code == ErrorCode::NotFound => Ok(Some(Tags::new())),
+                    Err(error) => Err(api_error(error)),
+                }
+            }
+            ("event-source-mapping", id) => cx.tags::<Mapping>(id).await,
+            ("code-signing-config", id) => cx.tags::<SigningConfig>(id).await,
+            ("capacity-provider", name) => cx.tags::<CapacityProvider>(name).await,
+            _ => Ok(Some(Tags::new())),
+        }
+    })
+}

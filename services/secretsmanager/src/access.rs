@@ -1,0 +1,170 @@
+//! The access to a secret: the caller's policies, the secret's resource policy, and its KMS key. Source:
+//! <https://docs.aws.amazon.com/secretsmanager/latest/userguide/auth-and-access.html>
+
+use hearth_aws_protocol::model::Operation;
+use hearth_core::policy::Policy;
+use hearth_kit::authority::Facts;
+use hearth_kit::{Checked, ConditionKeys, Context, Error, Found, KeyUse, Members, Question, Tags};
+use serde_json::Value;
+
+use crate::documents::{self, ResourcePolicy, Secret};
+use crate::model::codes;
+use crate::names;
+
+/// The keys whose values are members of the request.
+pub(crate) const KEYS: ConditionKeys = &[
+    (
+        "secretsmanager:addreplicaregions",
+        "AddReplicaRegions.Region",
+    ),
+    ("secretsmanager:blockpublicpolicy", "BlockPublicPolicy"),
+    ("secretsmanager:description", "Description"),
+    (
+        "secretsmanager:forcedeletewithoutrecovery",
+        "ForceDeleteWithoutRecovery",
+    ),
+    ("secretsmanager:kmskeyid", "KmsKeyId"),
+    ("secretsmanager:name", "Name"),
+    (
+        "secretsmanager:recoverywindowindays",
+        "RecoveryWindowInDays",
+    ),
+    ("secretsmanager:rotateimmediately", "RotateImmediately"),
+    ("secretsmanager:rotationlambdaarn", "RotationLambdaARN"),
+    ("secretsmanager:secretid", "SecretId"),
+    ("secretsmanager:type", "Type"),
+    ("secretsmanager:versionid", "VersionId"),
+    ("secretsmanager:versionstage", "VersionStage"),
+];
+
+/// Checks that the caller may run an operation with these members.
+pub(crate) fn authorize<'a>(
+    cx: &'a Context,
+    operation: &'static Operation,
+    members: &'a Members,
+) -> Checked<'a> {
+    Box::pin(async move {
+        let text = |name: &str| members.named.get(name).and_then(Value::as_str);
+        let id = text("SecretId").or_else(|| text("Name"));
+        let Some(id) = id.filter(|_| !cx.caller.is_root()) else {
+            return cx.check_operation("secretsmanager", operation, members, &[]);
+        };
+        let secret = match documents::find(cx, id).await {
+            Ok(secret) => Some(secret),
+            Err(error) if error.code().status < 500 => None,
+            Err(error) => return Err(error),
+        };
+        let arn = secret
+            .as_ref()
+            .map_or_else(|| names::missing_arn(cx, id), |one| documents::arn(cx, one));
+        let mut facts = Facts::default();
+        if operation.name == "GetSecretValue"
+            && text("VersionId").or_else(|| text("VersionStage")).is_none()
+        {
+            facts.add("secretsmanager:versionstage", "AWSCURRENT");
+        }
+        let action = format!("secretsmanager:{}", operation.name);
+        check(cx, &action, &arn, secret.as_ref(), facts).await?;
+        cx.check_tag_on_create(&action, &arn, members)?;
+        // "You must also have lambda:InvokeFunction permissions on the rotation function."
+        match text("RotationLambdaARN") {
+            Some(function) => cx.permissions.check("lambda:InvokeFunction", function),
+            None => Ok(()),
+        }
+    })
+}
+
+/// Checks that the caller may read the current value of a secret in a batch.
+pub(crate) async fn check_read(
+    cx: &Context,
+    id: &str,
+    secret: &Found<Secret>,
+) -> Result<(), Error> {
+    let mut facts = Facts::default();
+    facts.add("secretsmanager:secretid", id);
+    facts.add("secretsmanager:versionstage", "AWSCURRENT");
+    for key in ["secretsmanager:versionid", "aws:requesttag/", "aws:tagkeys"] {
+        facts.declare(key);
+    }
+    let arn = documents::arn(cx, secret);
+    check(
+        cx,
+        "secretsmanager:GetSecretValue",
+        &arn,
+        Some(secret),
+        facts,
+    )
+    .await
+}
+
+async fn check(
+    cx: &Context,
+    action: &str,
+    arn: &str,
+    secret: Option<&Found<Secret>>,
+    mut facts: Facts,
+) -> Result<(), Error> {
+    facts.add_resource_tags(
+        "secretsmanager",
+        secret.map_or(&Tags::new(), |one| &one.tags),
+    );
+    facts.declare("secretsmanager:resource/");
+    facts.declare("secretsmanager:secretprimaryregion");
+    let mut policy: Option<Policy> = None;
+    if let Some(secret) = secret {
+        if let Some(rotation) = &secret.value.rotation {
+            let key = "secretsmanager:resource/allowrotationlambdaarn";
+            facts.add(key, rotation.function.as_str());
+        }
+        if let Some(found) = cx.get::<ResourcePolicy>(&secret.name).await? {
+            policy = Some(serde_json::from_str(&found.value.text).map_err(|error| {
+                Error::internal_failure("The secret's policy cannot be read.").with_source(error)
+            })?);
+        }
+    }
+    cx.permissions.ask(&Question {
+        policy: policy.as_ref(),
+        context: &facts.context(),
+        ..Question::new(action, arn)
+    })
+}
+
+/// Checks that the caller can use the secret's key for a version.
+///
+/// # Errors
+/// `AccessDeniedException`, or `DecryptionFailure` or `EncryptionFailure` if the key is not usable.
+pub(crate) async fn check_key(
+    cx: &Context,
+    name: &str,
+    secret: &Secret,
+    version: &str,
+    key_use: KeyUse,
+) -> Result<(), Error> {
+    let Some(key) = &secret.kms_key_id else {
+        return Ok(());
+    };
+    let arn = names::arn(cx, name, &secret.suffix);
+    let context = [("SecretARN", arn.as_str()), ("SecretVersionId", version)];
+    let checked = cx.check_key("secretsmanager", key, key_use, &context).await;
+    checked.map_err(|failure| {
+        let (code, verb) = match key_use {
+            _ if failure.is_passing() => return Error::service_unavailable(failure.message),
+            _ if failure.code.starts_with("AccessDenied") => {
+                return Error::access_denied(format!(
+                    "Access to KMS is not allowed. {}",
+                    failure.message
+                ));
+            }
+            KeyUse::Decrypt => (codes::DECRYPTION_FAILURE, "decrypt"),
+            KeyUse::Encrypt | KeyUse::GenerateDataKey => (codes::ENCRYPTION_FAILURE, "encrypt"),
+        };
+        Error::new(
+            code,
+            format!("Secrets Manager can't {verb} the secret value: {failure}"),
+        )
+    })
+}
+
+#[cfg(test)]
+#[path = "access_tests.rs"]
+mod tests;

@@ -1,0 +1,200 @@
+"""Narrow permissions: condition keys, resource policies, KMS keys, passed roles, and the explanation of denials."""
+
+import json
+
+import pytest
+
+from harness import create, until
+from principals import ACCOUNT, allow, create_role, create_user, deny, error_of, is_denied, policy
+
+HANDLER = {"app.py": "def handler(event, context):\n    return 'ran'\n"}
+
+
+def equals(key, value, operator="StringEquals"):
+    return {"Condition": {operator: {key: value}}}
+
+
+@pytest.fixture(scope="module")
+def root(cluster):
+    return lambda service: cluster.client(service=service)
+
+
+def test_the_tags_of_a_function_decide_about_its_invocations(cluster, client, name):
+    create(client, name, HANDLER, Tags={"team": "a"})
+    user = create_user(cluster, allow(), deny("lambda:*", Sid="NotTeamA", **equals("aws:ResourceTag/team", "a")))
+    code, message = error_of(user.lambda_.invoke, FunctionName=name)
+    assert code == "AccessDeniedException"
+    assert message.endswith('with an explicit deny in an identity-based policy (statement "NotTeamA" of own)')
+    assert is_denied(user.lambda_.invoke, FunctionName=name, InvocationType="Event", Qualifier="$LATEST")
+    client.tag_resource(Resource=client.get_function(FunctionName=name)["Configuration"]["FunctionArn"], Tags={"team": "b"})
+    until(lambda: not is_denied(user.lambda_.invoke, FunctionName=name), "the new tag")
+
+
+def test_keys_of_the_request_decide(cluster, client, root, name):
+    create(client, name, HANDLER)
+    topic = root("sns").create_topic(Name=name)["TopicArn"]
+    queue = f"arn:aws:sqs:us-east-1:{ACCOUNT}:{name}"
+    user = create_user(
+        cluster, allow(),
+        deny("lambda:AddPermission", **equals("lambda:Principal", "*")),
+        deny("sns:Subscribe", **equals("sns:Protocol", "https")),
+        deny("cloudwatch:PutMetricData", **equals("cloudwatch:namespace", "own", "StringNotEquals")),
+        deny("events:PutEvents", **equals("events:source", "own", "StringNotEquals")),
+        deny("sqs:CreateQueue", **equals("aws:RequestTag/team", "true", "Null")),
+        deny("ssm:PutParameter", **equals("ssm:Overwrite", "true")),
+    )
+    permission = {"FunctionName": name, "StatementId": "s", "Action": "lambda:InvokeFunction"}
+    metric = {"MetricData": [{"MetricName": "m", "Value": 1}]}
+    parameter = {"Name": name, "Value": "v", "Type": "String"}
+    own, other = ({"Source": source, "DetailType": "t", "Detail": "{}"} for source in ("own", "other"))
+    for call, common, denied, allowed in [
+        (user.lambda_.add_permission, permission, {"Principal": "*"}, {"Principal": "sns.amazonaws.com"}),
+        (user.sns.subscribe, {"TopicArn": topic}, {"Protocol": "https", "Endpoint": "https://a.invalid"}, {"Protocol": "sqs", "Endpoint": queue}),
+        (user.cloudwatch.put_metric_data, metric, {"Namespace": "other"}, {"Namespace": "own"}),
+        (user.events.put_events, {}, {"Entries": [own, other]}, {"Entries": [own]}),
+        (user.sqs.create_queue, {"QueueName": name}, {}, {"tags": {"team": "a"}}),
+        (user.ssm.put_parameter, parameter, {"Overwrite": True}, {}),
+    ]:
+        assert is_denied(call, **common, **denied), denied
+        assert error_of(call, **common, **allowed) == ("", ""), allowed
+
+
+def test_an_unknown_key_denies_and_is_named(cluster):
+    condition = equals("aws:UserAgent", "curl*", "StringNotLike")
+    for statements in ([allow(), deny(**condition)], [allow(**condition)]):
+        code, message = error_of(create_user(cluster, *statements).sqs.list_queues)
+        assert code.startswith("AccessDenied")
+        assert "of own depends on the condition key aws:UserAgent" in message
+
+
+def test_the_policy_of_a_secret_allows_and_denies(cluster, root, name):
+    secrets = root("secretsmanager")
+    secrets.create_secret(Name=name, SecretString="s")
+    admin, guest = create_user(cluster, allow()), create_user(cluster)
+    secrets.put_resource_policy(SecretId=name, ResourcePolicy=policy(
+        deny("secretsmanager:GetSecretValue", Principal={"AWS": admin.arn}),
+        allow("secretsmanager:GetSecretValue", Principal={"AWS": guest.arn})))
+    assert "explicit deny in a resource-based policy" in error_of(admin.secretsmanager.get_secret_value, SecretId=name)[1]
+    batch = admin.secretsmanager.batch_get_secret_value(SecretIdList=[name])
+    assert (batch["SecretValues"], batch["Errors"][0]["ErrorCode"]) == ([], "AccessDeniedException")
+    assert guest.secretsmanager.get_secret_value(SecretId=name)["SecretString"] == "s"
+
+
+def test_a_customer_managed_key_controls_the_access(cluster, root, name):
+    key = root("kms").create_key()["KeyMetadata"]["Arn"]
+    root("secretsmanager").create_secret(Name=name, SecretString="s", KmsKeyId=key)
+    root("ssm").put_parameter(Name=name, Value="s", Type="SecureString", KeyId=key)
+    queue = root("sqs").create_queue(QueueName=name, Attributes={"KmsMasterKeyId": key})["QueueUrl"]
+    topic = root("sns").create_topic(Name=name, Attributes={"KmsMasterKeyId": key})["TopicArn"]
+
+    def codes(user):
+        return [error_of(call, **arguments)[0] for call, arguments in [
+            (user.secretsmanager.get_secret_value, {"SecretId": name}),
+            (user.secretsmanager.put_secret_value, {"SecretId": name, "SecretString": "t"}),
+            (user.ssm.get_parameter, {"Name": name, "WithDecryption": True}),
+            (user.sqs.send_message, {"QueueUrl": queue, "MessageBody": "m"}),
+            (user.sqs.receive_message, {"QueueUrl": queue}),
+            (user.sns.publish, {"TopicArn": topic, "Message": "m"}),
+        ]]
+
+    services = allow(["secretsmanager:*", "ssm:*", "sqs:*", "sns:*"])
+    narrow = create_user(cluster, services)
+    assert codes(narrow) == ["AccessDeniedException"] * 3 + ["KmsAccessDenied"] * 2 + ["KMSAccessDenied"]
+    # Another key must not open the secret either.
+    assert is_denied(narrow.secretsmanager.update_secret, SecretId=name, KmsKeyId="alias/aws/secretsmanager")
+    user = create_user(cluster, services, allow("kms:*", key, **equals("kms:ViaService", "*.amazonaws.com", "StringLike")))
+    assert codes(user) == [""] * 6
+    assert is_denied(user.kms.encrypt, KeyId=key, Plaintext=b"x")
+    root("kms").disable_key(KeyId=key)
+    assert codes(user) == ["DecryptionFailure", "EncryptionFailure", "InvalidKeyId", "KmsDisabled", "KmsDisabled", "KMSDisabled"]
+
+
+def test_a_role_in_any_member_needs_the_permission_to_pass_it(cluster, root, name):
+    role = create_role(cluster, "firehose", allow(), Tags=[{"Key": "team", "Value": "a"}])
+    pool = root("cognito-idp").create_user_pool(PoolName=name)["UserPool"]["Id"]
+    user = create_user(cluster, allow(), deny("iam:PassRole", **equals("iam:ResourceTag/team", "a")))
+    destination = {"RoleARN": create_role(cluster, "firehose"), "BucketARN": "arn:aws:s3:::b"}
+    nested = {**destination, "S3BackupConfiguration": {"RoleARN": role, "BucketARN": "arn:aws:s3:::b"}}
+    for call, arguments in [
+        (user.firehose.create_delivery_stream, {"DeliveryStreamName": name, "ExtendedS3DestinationConfiguration": nested}),
+        (user.events.put_rule, {"Name": name, "ScheduleExpression": "rate(1 day)", "RoleArn": role}),
+        (getattr(user, "cognito-idp").create_group, {"UserPoolId": pool, "GroupName": name, "RoleArn": role}),
+        (user.cloudformation.create_stack, {"StackName": name, "TemplateBody": "{}", "RoleARN": role}),
+    ]:
+        assert "iam:PassRole" in error_of(call, **arguments)[1], arguments
+    user.firehose.create_delivery_stream(DeliveryStreamName=name, ExtendedS3DestinationConfiguration=destination)
+
+
+def test_a_role_that_no_longer_trusts_a_service_is_not_used(cluster, root, name):
+    sqs, cloudformation = root("sqs"), root("cloudformation")
+    role = create_role(cluster, "cloudformation", allow())
+
+    def template(timeout):
+        return json.dumps({"Resources": {"Q": {"Type": "AWS::SQS::Queue", "Properties": {"QueueName": name, "VisibilityTimeout": timeout}}}})
+
+    def status():
+        status = cloudformation.describe_stacks(StackName=name)["Stacks"][0]["StackStatus"]
+        return None if status.endswith("IN_PROGRESS") else status
+
+    cloudformation.create_stack(StackName=name, TemplateBody=template(1), RoleARN=role)
+    assert until(status, "the creation") == "CREATE_COMPLETE"
+    trust = policy({"Effect": "Allow", "Principal": {"Service": "ec2.amazonaws.com"}, "Action": "sts:AssumeRole"})
+    root("iam").update_assume_role_policy(RoleName=role.split("/")[-1], PolicyDocument=trust)
+    cloudformation.update_stack(StackName=name, TemplateBody=template(2))
+    assert until(status, "the update").startswith("UPDATE_ROLLBACK")
+    attributes = sqs.get_queue_attributes(QueueUrl=sqs.get_queue_url(QueueName=name)["QueueUrl"], AttributeNames=["All"])
+    assert attributes["Attributes"]["VisibilityTimeout"] == "1"
+
+
+def test_the_policy_of_a_topic_decides_about_alarms(root, name):
+    sns, cloudwatch = root("sns"), root("cloudwatch")
+    open_topic, closed = (sns.create_topic(Name=f"{name}-{kind}")["TopicArn"] for kind in ("open", "closed"))
+    sns.set_topic_attributes(TopicArn=closed, AttributeName="Policy", AttributeValue=policy(deny("sns:Publish", closed, Principal={"AWS": "*"})))
+    cloudwatch.put_metric_alarm(
+        AlarmName=name, Namespace="n", MetricName="m", Statistic="Sum", Period=60, EvaluationPeriods=1, Threshold=1,
+        ComparisonOperator="GreaterThanThreshold", AlarmActions=[open_topic, closed])
+    cloudwatch.set_alarm_state(AlarmName=name, StateValue="ALARM", StateReason="test")
+
+    def actions():
+        items = cloudwatch.describe_alarm_history(AlarmName=name, HistoryItemType="Action")["AlarmHistoryItems"]
+        return sorted(item["HistorySummary"] for item in items) if len(items) >= 2 else None
+
+    failed, succeeded = until(actions, "both actions")
+    assert failed.startswith("Failed") and closed in failed
+    assert succeeded.startswith("Successfully") and open_topic in succeeded
+
+
+def test_another_spelling_of_a_resource_does_not_avoid_a_deny(cluster, root, name):
+    cloudformation = root("cloudformation")
+    template = json.dumps({"Resources": {"Q": {"Type": "AWS::SQS::Queue"}}})
+    change_set = cloudformation.create_change_set(StackName=name, ChangeSetName="c", ChangeSetType="CREATE", TemplateBody=template)["Id"]
+    pool = root("cognito-idp").create_user_pool(PoolName=name)["UserPool"]
+    root("logs").create_log_group(logGroupName=name)
+    denied = [f"arn:aws:cloudformation:*:*:stack/{name}/*", pool["Arn"], f"arn:aws:logs:us-east-1:{ACCOUNT}:log-group:{name}:*"]
+    user = create_user(cluster, allow(), deny("*", denied))
+    assert is_denied(user.cloudformation.execute_change_set, ChangeSetName=change_set)
+    assert is_denied(getattr(user, "cognito-idp").list_tags_for_resource, ResourceArn=pool["Id"])
+    assert is_denied(user.logs.filter_log_events, logGroupIdentifier=f"arn:aws-cn:logs:us-east-1:{ACCOUNT}:log-group:{name}")
+
+
+def test_the_simulator_evaluates_the_policies_of_a_principal(cluster, root):
+    user = create_user(
+        cluster, allow("sqs:*"), deny("sqs:DeleteQueue"), allow("sns:Subscribe", **equals("sns:Protocol", "sqs")))
+    actions = ["sqs:SendMessage", "sqs:DeleteQueue", "sns:Subscribe"]
+
+    def simulate(**arguments):
+        pages = root("iam").get_paginator("simulate_principal_policy").paginate(
+            PolicySourceArn=user.arn, ActionNames=actions, PaginationConfig={"PageSize": 2}, **arguments)
+        return pages.build_full_result()["EvaluationResults"]
+
+    results = simulate()
+    assert [result["EvalDecision"] for result in results] == ["allowed", "explicitDeny", "implicitDeny"]
+    assert [one["SourcePolicyId"] for one in results[1]["MatchedStatements"]] == [f"user_{user.arn.split('/')[-1]}_own"]
+    assert results[2]["MissingContextValues"] == ["sns:Protocol"]
+    protocol = {"ContextKeyName": "sns:Protocol", "ContextKeyValues": ["sqs"], "ContextKeyType": "string"}
+    assert simulate(ContextEntries=[protocol])[2]["EvalDecision"] == "allowed"
+    bounded = simulate(PermissionsBoundaryPolicyInputList=[policy(allow("sns:*"))])[0]
+    assert (bounded["EvalDecision"], bounded["PermissionsBoundaryDecisionDetail"]) == ("implicitDeny", {"AllowedByPermissionsBoundary": False})
+    custom = root("iam").simulate_custom_policy(PolicyInputList=[policy(allow("s3:Get*"))], ActionNames=["s3:GetObject"])
+    assert custom["EvaluationResults"][0]["EvalDecision"] == "allowed"
+    assert error_of(root("iam").simulate_principal_policy, PolicySourceArn=user.arn + "x", ActionNames=actions)[0] == "NoSuchEntity"
