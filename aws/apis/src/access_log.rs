@@ -8,9 +8,11 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use hearth_core::ids::AccountId;
-use hearth_kit::{Context, Failure, Working};
+use hearth_kit::{Context, Error, Failure, Working};
 use serde_json::{Value, json};
 use tracing::warn;
+
+use crate::roles::assume_role;
 
 /// The time for which lines wait.
 const GATHER: Duration = Duration::from_secs(1);
@@ -24,8 +26,8 @@ const LINE_MAX_BYTES: usize = 64 << 10;
 /// The bytes that a line needs beside its text, by estimate.
 const LINE_OVERHEAD: usize = 64;
 
-/// The place of lines: the account, the log group and the stream.
-type Place = (AccountId, String, String);
+/// The place of lines: the account, the log group, the stream, and the role that writes them.
+type Place = (AccountId, String, String, Option<String>);
 /// The time of a line in milliseconds since 1970, and its text.
 type Line = (u64, String);
 
@@ -46,17 +48,26 @@ impl AccessLogs {
     }
 
     /// Adds a line. `destination` is the ARN of a log group of the API's account, and `stream` the
-    /// name of the log stream.
-    pub fn add(&self, cx: &Context, (destination, stream): (&str, &str), mut text: String) {
-        let group = destination.split_once(":log-group:").map(|(_, name)| name);
-        let Some(group) = group else {
+    /// name of the log stream. `role` is the account's CloudWatch role.
+    pub fn add(
+        &self,
+        cx: &Context,
+        (destination, stream): (&str, &str),
+        role: Option<String>,
+        mut text: String,
+    ) {
+        let Some(group) = group_name(destination) else {
             return;
         };
         if text.len() > LINE_MAX_BYTES {
             text.truncate(text.floor_char_boundary(LINE_MAX_BYTES));
         }
-        let group = group.trim_end_matches(":*").to_owned();
-        let place = (cx.account().clone(), group, stream.to_owned());
+        let place = (
+            cx.account().clone(),
+            group.to_owned(),
+            stream.to_owned(),
+            role,
+        );
         let mut waiting = self.waiting();
         let bytes = text.len() + LINE_OVERHEAD;
         if waiting.bytes + bytes > WAITING_MAX_BYTES {
@@ -85,6 +96,26 @@ impl AccessLogs {
             }
         }
     }
+}
+
+fn group_name(destination: &str) -> Option<&str> {
+    let (_, name) = destination.split_once(":log-group:")?;
+    Some(name.trim_end_matches(":*"))
+}
+
+/// Checks that the caller may send a stage's access log to a destination. Without a role the
+/// platform writes the lines, so the caller must be allowed to write them too, or to set up a log
+/// delivery as on AWS.
+///
+/// # Errors
+/// The caller's policies allow neither.
+pub fn authorize_destination(cx: &Context, destination: &str) -> Result<(), Error> {
+    let Some(group) = group_name(destination) else {
+        return Ok(());
+    };
+    let arn = cx.arn("logs", &format!("log-group:{group}:*"));
+    let allowed = cx.permissions.check("logs:PutLogEvents", &arn);
+    allowed.or_else(|_| cx.permissions.check("logs:CreateLogDelivery", "*"))
 }
 
 /// Sends the lines of this gateway as long as it runs.
@@ -119,14 +150,19 @@ fn batches(lines: Vec<Line>) -> Vec<Vec<Value>> {
 /// Writes lines to a stream, which is made if it is missing.
 async fn put(
     cx: &Context,
-    (account, group, stream): &Place,
+    (account, group, stream, role): &Place,
     lines: &[Value],
 ) -> Result<(), Failure> {
-    let cx = cx.of_owner(account).service_linked(
-        crate::functions::PRINCIPAL,
-        &["logs:CreateLogStream", "logs:PutLogEvents"],
-        "*",
-    );
+    let cx = cx.of_owner(account);
+    let cx = match role {
+        Some(role) => assume_role(&cx, role)?,
+        // `authorize_destination` checked the caller that chose the log group.
+        None => {
+            let streams = cx.arn("logs", &format!("log-group:{group}:*"));
+            let actions = &["logs:CreateLogStream", "logs:PutLogEvents"];
+            cx.service_linked(crate::roles::PRINCIPAL, actions, &streams)
+        }
+    };
     let named = json!({ "logGroupName": group, "logStreamName": stream });
     let mut input = named.clone();
     input["logEvents"] = lines.into();

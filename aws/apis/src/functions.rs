@@ -1,4 +1,4 @@
-//! The functions behind APIs, and the roles of integrations.
+//! The functions behind APIs.
 
 use bytes::Bytes;
 use hearth_core::error::ErrorCode;
@@ -6,27 +6,7 @@ use hearth_kit::{Context, Failure, Invocation, Invoked};
 use serde_json::{Map, Value, json};
 
 use crate::endpoint::{Received, Sent};
-
-/// The service as the policies of functions and roles name it.
-pub const PRINCIPAL: &str = "apigateway.amazonaws.com";
-
-/// Returns the context of a role that trusts API Gateway.
-///
-/// # Errors
-/// The role does not exist, or does not trust API Gateway.
-pub fn as_role(cx: &Context, role: &str) -> Result<Context, Failure> {
-    let is_trusted = cx.platform.is_trusted(cx.account(), role, PRINCIPAL);
-    let identity = is_trusted.then(|| cx.platform.identity(cx.account(), role));
-    let (caller, permissions) = identity.flatten().ok_or_else(|| {
-        let text = format!("API Gateway may not assume the role {role}.");
-        Failure::new("AccessDeniedException", text, 403)
-    })?;
-    Ok(Context {
-        caller,
-        permissions,
-        ..cx.clone()
-    })
-}
+use crate::roles::PRINCIPAL;
 
 /// Returns the ARN of the function in the address of an integration:
 /// `arn:aws:apigateway:REGION:lambda:path/2015-03-31/functions/ARN/invocations`.
@@ -87,8 +67,9 @@ pub async fn ask(
         let input = json!({
             "FunctionName": function_arn, "InvocationType": "Event", "Payload": payload,
         });
-        // The owner of an API may invoke the functions of the same account.
-        invoked(&role.unwrap_or(cx).call("lambda", "Invoke", input).await?)
+        let service = cx.of_service(PRINCIPAL, source_arn);
+        let caller = role.unwrap_or(&service);
+        invoked(&caller.call("lambda", "Invoke", input).await?)
     } else {
         invoke(cx, (function_arn, role), source_arn, sent.body.clone()).await?
     };

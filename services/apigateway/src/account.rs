@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use hearth_aws_apis::roles::authorize_pass;
 use hearth_aws_protocol::model::Output;
 use hearth_kit::{Context, Error, New, Stored};
 use serde::Serialize;
@@ -21,7 +22,18 @@ const ACCOUNT: &str = "account";
 /// "Tags per resource 50".
 const TAGS_MAX: usize = 50;
 
-const FIELDS: &[Field] = &[field("cloudwatchRoleArn", Kind::Text)];
+const LOG_ROLE: &str = "cloudwatchRoleArn";
+const FIELDS: &[Field] = &[field(LOG_ROLE, Kind::Text)];
+
+fn role_of(account: &Entity) -> Option<String> {
+    let role = account.text(LOG_ROLE).filter(|role| !role.is_empty());
+    role.map(str::to_owned)
+}
+
+/// Returns the role that writes the account's access logs, without IO.
+pub(crate) fn log_role(cx: &Context) -> Option<String> {
+    role_of(&*cx.watched::<Account>(ACCOUNT)?)
+}
 
 fn fresh() -> Entity {
     Entity::from(json!({
@@ -42,6 +54,7 @@ pub(crate) async fn update_account(
     let patches = patches::read(input.patch_operations.as_ref())?;
     let found = cx.get::<Account>(ACCOUNT).await?;
     let mut account = found.map_or_else(fresh, |found| found.value.0);
+    let old_role = role_of(&account);
     // Accounts have usage plans already, which clients of old versions ask for.
     let patches: Vec<_> = patches
         .into_iter()
@@ -50,6 +63,12 @@ pub(crate) async fn update_account(
     patches::apply(&mut account, &patches, FIELDS, |_| {
         bad("Invalid patch path")
     })?;
+    match role_of(&account) {
+        role if role == old_role => {}
+        Some(role) => authorize_pass(cx, &role)?,
+        // Without the role, the platform writes to the log groups that stages already name.
+        None => cx.permissions.check("logs:CreateLogDelivery", "*")?,
+    }
     let mut plan = cx.plan();
     plan.write(New {
         name: ACCOUNT,

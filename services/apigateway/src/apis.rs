@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use hearth_aws_apis::roles::RoleUses;
 use hearth_core::policy::Policy;
 use hearth_kit::{Context, Error, New, Sent, too_many_writers};
 use serde_json::{Map, Value, json};
@@ -107,7 +108,8 @@ pub(crate) async fn create(
     tags: &BTreeMap<String, String>,
 ) -> Result<Entity, Error> {
     let id = api.text("id").unwrap_or_default().to_owned();
-    cx.check_passed_roles(&(), &definition)?;
+    let uses = definition.role_uses();
+    uses.authorize_changes(cx, &RoleUses::default())?;
     for mut plan in cx.attempts() {
         let refusal = too_many("Maximum number of APIs for the account exceeded.");
         plan.fewer::<RestApi>("", APIS_MAX, refusal);

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use hearth_aws_apis::roles::RoleUses;
 use hearth_kit::{Context, Error, Found, Plan, too_many_writers};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -126,6 +127,22 @@ impl Definition {
         tree
     }
 
+    /// Returns the integrations and authorizers that have a role.
+    pub(crate) fn role_uses(&self) -> RoleUses {
+        let mut uses = RoleUses::default();
+        for (id, authorizer) in &self.authorizers {
+            uses.add(id.clone(), authorizer);
+        }
+        for (id, resource) in &self.resources {
+            for (name, method) in &resource.methods {
+                if let Some(integration) = method.map("methodIntegration") {
+                    uses.add(format!("{id}/{name}"), integration);
+                }
+            }
+        }
+        uses
+    }
+
     /// Returns the methods of all resources, with their paths.
     pub(crate) fn methods(&self) -> impl Iterator<Item = (String, &String, &Entity)> {
         self.resources.iter().flat_map(|(id, resource)| {
@@ -215,7 +232,8 @@ pub(crate) async fn change<R>(
                 None
             }
             false => {
-                cx.check_passed_roles(&before, &api.definition)?;
+                let uses = api.definition.role_uses();
+                uses.authorize_changes(cx, &before.role_uses())?;
                 Some(api.save(cx, &mut plan).await?)
             }
         };

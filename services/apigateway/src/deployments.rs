@@ -43,7 +43,7 @@ pub(crate) async fn create_deployment(
     };
     let name = format!("{api_id}/{id}");
     for mut plan in cx.attempts() {
-        stage(cx, &mut plan, (&api_id, &id), &input).await?;
+        stage(cx, &mut plan, (&api_id, &id), &snapshot.definition, &input).await?;
         let refusal = too_many("Maximum number of deployments for this API has been reached.");
         plan.fewer::<Deployment>(&format!("{api_id}/"), DEPLOYMENTS_MAX, refusal);
         let snapshot = packed::write(cx, &mut plan, format!("{name}/"), &snapshot).await?;
@@ -81,6 +81,7 @@ async fn stage(
     cx: &Context,
     plan: &mut Plan,
     (api, deployment): (&str, &str),
+    definition: &Definition,
     input: &CreateDeploymentRequest,
 ) -> Result<(), Error> {
     let name = input.stage_name.as_deref().filter(|name| !name.is_empty());
@@ -107,8 +108,10 @@ async fn stage(
         let mut stage = Entity::from(settings);
         stage.set("stageName", name);
         stage.set("deploymentId", deployment);
+        stages::authorize_variables(cx, definition, &stage)?;
         return stages::create(cx, plan, (api, stage), &BTreeMap::new());
     };
+    let before = found.value.0.clone();
     let stage = &mut found.value.0;
     match canary {
         Some(canary) => stage.set("canarySettings", canary_of(deployment, canary)),
@@ -122,6 +125,8 @@ async fn stage(
             stage.set("deploymentId", deployment);
         }
     }
+    stages::authorize_variables(cx, definition, stage)?;
+    stages::authorize_change(cx, api, &before, stage).await?;
     stage.set("lastUpdatedDate", now(cx));
     plan.replace(&found)
 }

@@ -22,17 +22,27 @@ impl Stored for RestApi {
     const KIND: &'static str = "apigateway/api";
 }
 
-/// A gateway finds the owner of an API by its id. Everything else about a request is in the
-/// deployment.
-impl Watched for RestApi {
-    type View = String;
+/// The settings of an API that apply without a deployment. All others are in the deployment.
+#[derive(Debug)]
+pub(crate) struct ApiEndpoint {
+    id: String,
+    /// Whether only VPC endpoints may reach the API.
+    pub(crate) is_private: bool,
+}
 
-    fn view(found: Found<Self>) -> String {
-        found.name
+impl Watched for RestApi {
+    type View = ApiEndpoint;
+
+    fn view(found: Found<Self>) -> ApiEndpoint {
+        let endpoint = found.value.api.get("endpointConfiguration");
+        ApiEndpoint {
+            is_private: endpoint.is_some_and(|endpoint| endpoint["types"][0] == "PRIVATE"),
+            id: found.name,
+        }
     }
 
-    fn ids(view: &String) -> Vec<String> {
-        vec![view.clone()]
+    fn ids(view: &ApiEndpoint) -> Vec<String> {
+        vec![view.id.clone()]
     }
 }
 

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use hearth_aws_apis::domains::{DomainError, check_name};
 use hearth_kit::{Context, Error, New, Sent, Stored as _, too_many_writers};
 use serde_json::{Map, Value, json};
 
@@ -50,7 +51,13 @@ pub(crate) async fn create_domain_name(
 ) -> Result<Entity, Error> {
     let Sent { input, members } = input;
     let name = input.domain_name.unwrap_or_default().to_ascii_lowercase();
-    check_name(cx, &name)?;
+    check_name(cx, Domain::KIND, &name).map_err(|error| {
+        bad(match error {
+            DomainError::Invalid => "Invalid domain name identifier specified",
+            DomainError::Reserved => "The domain is one at which clients reach the cluster.",
+            DomainError::Taken => "The domain name you provided already exists.",
+        })
+    })?;
     if input.mutual_tls_authentication.is_some() {
         let text = "Hearth does not check the certificates of clients at custom domains.";
         return Err(bad(text));
@@ -76,27 +83,11 @@ pub(crate) async fn create_domain_name(
     Err(too_many_writers())
 }
 
-/// Checks that an account may have a domain.
-fn check_name(cx: &Context, name: &str) -> Result<(), Error> {
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || c == '-';
-    let is_label = |label: &str| !label.is_empty() && label.chars().all(is_plain);
-    let labels = || name.trim_start_matches("*.").split('.');
-    if labels().count() < 2 || !labels().all(is_label) {
-        return Err(bad("Invalid domain name identifier specified"));
-    }
-    if cx.is_of_cluster(name) {
-        return Err(bad("The domain is one at which clients reach the cluster."));
-    }
-    // Another account's domain must not become this account's. HTTP and WebSocket APIs have domains
-    // of their own, and so do user pools.
-    let mirror = cx.platform.mirror();
-    let known = mirror.owner(Domain::KIND, name);
-    let is_taken = known.is_some_and(|owner| owner != *cx.account());
-    let others = ["apigatewayv2/domain", "cognito/domain"];
-    let is_others = |kind: &&str| mirror.owner(kind, name).is_some();
-    match is_taken || others.iter().any(is_others) {
-        true => Err(bad("The domain name you provided already exists.")),
-        false => Ok(()),
+/// Rejects a routing mode that disables base path mappings, because Hearth has no routing rules.
+fn check_routing_mode(domain: &Entity) -> Result<(), Error> {
+    match domain.text("routingMode") {
+        Some("ROUTING_RULE_ONLY") => Err(bad("Hearth has no routing rules.")),
+        Some(_) | None => Ok(()),
     }
 }
 
@@ -104,6 +95,11 @@ fn check_name(cx: &Context, name: &str) -> Result<(), Error> {
 fn described(cx: &Context, name: &str, members: Map<String, Value>) -> Result<Entity, Error> {
     let endpoint = members.get("endpointConfiguration");
     let endpoint = endpoint_of(endpoint.and_then(Value::as_object))?;
+    if endpoint["types"] == json!(["PRIVATE"]) || members.contains_key("policy") {
+        return Err(bad(
+            "Hearth has no private custom domains, and no policies of them.",
+        ));
+    }
     let is_edge = endpoint["types"] == json!(["EDGE"]);
     let mut domain = Entity::from(Value::Object(members)).only(&[
         "certificateArn",
@@ -114,6 +110,7 @@ fn described(cx: &Context, name: &str, members: Map<String, Value>) -> Result<En
         "routingMode",
         "securityPolicy",
     ]);
+    check_routing_mode(&domain)?;
     if !domain.contains_key("securityPolicy") {
         domain.set("securityPolicy", "TLS_1_2");
     }
@@ -170,6 +167,7 @@ pub(crate) async fn update_domain_name(
     let changed = cx.update::<Domain, _>(&name, |found| {
         let no_entry = |_: &str| bad("Invalid patch path");
         patches::apply(&mut found.value.0, &patches, FIELDS, no_entry)?;
+        check_routing_mode(&found.value.0)?;
         Ok(found.value.0.clone().with_tags(&found.tags, false))
     });
     changed.await?.ok_or_else(no_domain)

@@ -70,6 +70,7 @@ pub fn service() -> Service {
         .watching::<documents::RestApi>()
         .watching::<packed::Part>()
         .watching::<documents::Stage>()
+        .watching::<documents::Account>()
         .watching::<documents::ApiKey>()
         .watching::<documents::KeyValue>()
         .watching::<documents::UsagePlan>()

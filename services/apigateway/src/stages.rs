@@ -2,12 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use hearth_aws_apis::access_log;
 use hearth_aws_protocol::model::Output;
 use hearth_kit::{Context, Error, New, Plan, Sent, too_many_writers};
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use crate::definition::Api;
+use crate::account::log_role;
+use crate::definition::{Api, Definition};
 use crate::documents::{Deployment, Stage};
 use crate::entity::{Entity, now};
 use crate::errors::{bad, conflict, missing, no_api, too_many};
@@ -16,6 +18,7 @@ use crate::model::{
     FlushStageCacheRequest, GetStageRequest, GetStagesRequest, UpdateStageRequest,
 };
 use crate::patches;
+use crate::snapshot::Snapshot;
 use crate::stage_patches;
 
 /// Most stages of an API: "Stages per API 10", which can be increased.
@@ -57,6 +60,7 @@ pub(crate) async fn create_stage(
     );
     for mut plan in cx.attempts() {
         require_deployments(cx, &mut plan, (api.id(), &stage)).await?;
+        authorize_change(cx, api.id(), &Entity::default(), &stage).await?;
         if cx.get::<Stage>(&name).await?.is_some() {
             return Err(conflict("Stage already exists"));
         }
@@ -67,6 +71,58 @@ pub(crate) async fn create_stage(
         }
     }
     Err(too_many_writers())
+}
+
+/// Checks the permissions for the settings of a stage that act on other services: the log group of
+/// its access log, and the variables that roles and their targets read.
+pub(crate) async fn authorize_change(
+    cx: &Context,
+    api: &str,
+    before: &Entity,
+    after: &Entity,
+) -> Result<(), Error> {
+    fn log_group(stage: &Entity) -> Option<&str> {
+        stage
+            .map("accessLogSettings")?
+            .get("destinationArn")?
+            .as_str()
+    }
+    if let Some(group) = log_group(after)
+        && log_group(before) != Some(group)
+        && log_role(cx).is_none()
+    {
+        access_log::authorize_destination(cx, group)?;
+    }
+    let members = ["canarySettings", "deploymentId", "variables"];
+    if before.only(&members) == after.only(&members) {
+        return Ok(());
+    }
+    for id in deployments(after) {
+        // The caller checks a deployment that is created together with the stage.
+        let Some(found) = cx.get::<Deployment>(&format!("{api}/{id}")).await? else {
+            continue;
+        };
+        let snapshot: Option<Snapshot> = found.value.snapshot.read(cx).await?;
+        let snapshot = snapshot.ok_or_else(too_many_writers)?;
+        authorize_variables(cx, &snapshot.definition, after)?;
+    }
+    Ok(())
+}
+
+/// Checks `iam:PassRole` for the roles and targets that the variables of a stage and of its canary
+/// select in a definition.
+pub(crate) fn authorize_variables(
+    cx: &Context,
+    definition: &Definition,
+    stage: &Entity,
+) -> Result<(), Error> {
+    let uses = definition.role_uses();
+    let mut variables = stage.map("variables").cloned().unwrap_or_default();
+    uses.authorize_variables(cx, &variables)?;
+    let canary = stage.map("canarySettings");
+    let overrides = canary.and_then(|canary| canary.get("stageVariableOverrides")?.as_object());
+    variables.extend(overrides.cloned().unwrap_or_default());
+    uses.authorize_variables(cx, &variables)
 }
 
 /// Requires in a transaction that the deployments of a stage exist.
@@ -165,8 +221,10 @@ pub(crate) async fn update_stage(cx: &Context, input: UpdateStageRequest) -> Res
     let name = name(input.rest_api_id, input.stage_name);
     for mut plan in cx.attempts() {
         let mut found = cx.get::<Stage>(&name).await?.ok_or_else(no_stage)?;
+        let before = found.value.0.clone();
         stage_patches::apply(&mut found.value.0, &patches)?;
         require_deployments(cx, &mut plan, (&api, &found.value.0)).await?;
+        authorize_change(cx, &api, &before, &found.value.0).await?;
         found.value.0.set("lastUpdatedDate", now(cx));
         plan.replace(&found)?;
         if cx.commit(plan).await? {

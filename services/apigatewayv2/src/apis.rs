@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use hearth_aws_apis::roles::RoleUses;
 use hearth_aws_protocol::wire::{Answer, Members};
 use hearth_kit::{Context, Error, Found, New, Running};
 use serde_json::{Value, json};
@@ -117,7 +118,8 @@ pub(crate) async fn make(
     for (name, value) in defaults.as_object().into_iter().flatten() {
         members.entry(name).or_insert_with(|| value.clone());
     }
-    cx.check_passed_roles(&(), definition.as_map())?;
+    let uses = definition.role_uses();
+    uses.authorize_changes(cx, &RoleUses::default())?;
     let name = id(cx, ID);
     members.insert("ApiId".to_owned(), name.clone().into());
     let api = Api(members);

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use hearth_aws_apis::roles::RoleUses;
 use hearth_kit::{Context, Error, Found, New, Plan, too_many_writers};
 use serde_json::{Value, json};
 
@@ -21,6 +22,8 @@ pub(crate) struct Changing {
     pub(crate) api: Found<Api>,
     pub(crate) definition: Found<Definition>,
     pub(crate) stages: Vec<Found<Stage>>,
+    /// The uses of roles in the stored definition.
+    stored_roles: RoleUses,
 }
 
 impl Changing {
@@ -35,6 +38,7 @@ impl Changing {
             .scan::<Stage>(&format!("{id}/"), None, STAGES_MAX)
             .await?;
         Ok(Self {
+            stored_roles: definition.value.role_uses(),
             api,
             definition,
             stages,
@@ -47,8 +51,10 @@ impl Changing {
     }
 
     /// Adds the new definition to a transaction, with a deployment for stages that deploy
-    /// automatically.
+    /// automatically. The caller needs `iam:PassRole` for the uses of roles that it has changed.
     pub(crate) fn write(&mut self, cx: &Context, plan: &mut Plan) -> Result<(), Error> {
+        let uses = self.definition.value.role_uses();
+        uses.authorize_changes(cx, &self.stored_roles)?;
         let stored = String::from(self.definition.value.clone());
         if stored.len() > STORED_MAX_BYTES || !self.definition.value.fits() {
             return Err(bad_request("The definition of the API is too large."));
@@ -144,10 +150,7 @@ pub(crate) async fn change<R>(
 ) -> Result<R, Error> {
     for mut plan in cx.attempts() {
         let mut changing = Changing::read(cx, api).await?;
-        let before = changing.definition.value.clone();
         let result = change(&mut changing)?;
-        let after = &changing.definition.value;
-        cx.check_passed_roles(before.as_map(), after.as_map())?;
         changing.write(cx, &mut plan)?;
         if cx.commit(plan).await? {
             return Ok(result);

@@ -14,6 +14,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use flate2::read::DeflateDecoder;
 use hearth_aws_apis::deflate::deflate;
+use hearth_aws_apis::roles::RoleUses;
 use hearth_kit::{Found, Stored, Watched};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -138,13 +139,6 @@ impl Stored for Definition {
     const KIND: &'static str = "apigatewayv2/definition";
 }
 
-impl Definition {
-    /// Returns the parts of all kinds.
-    pub(crate) fn as_map(&self) -> &BTreeMap<Kind, Parts> {
-        &self.0
-    }
-}
-
 /// The error for a definition that is too large or damaged.
 #[derive(Debug, thiserror::Error)]
 #[error("the definition of an API cannot be read")]
@@ -183,6 +177,17 @@ impl Definition {
     /// Returns one part.
     pub(crate) fn part(&self, kind: Kind, id: &str) -> Option<&Object> {
         self.0.get(&kind)?.get(id)
+    }
+
+    /// Returns the integrations and authorizers that have a role.
+    pub(crate) fn role_uses(&self) -> RoleUses {
+        let mut uses = RoleUses::default();
+        for kind in [Kind::Authorizer, Kind::Integration] {
+            for (id, part) in self.all(kind) {
+                uses.add(format!("{kind:?}/{id}"), part);
+            }
+        }
+        uses
     }
 
     /// Whether the definition is small enough to be read again.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use hearth_aws_apis::domains::{DomainError, check_name};
 use hearth_aws_protocol::wire::{Answer, Members};
 use hearth_kit::{Context, Error, Found, New, Running, Stored as _, too_many_writers};
 use serde_json::Value;
@@ -65,6 +66,20 @@ fn complete(members: &mut Object, region: &str) {
     }
 }
 
+/// Rejects the settings that restrict access to a domain and that Hearth cannot enforce.
+fn check_supported(members: &Object) -> Result<(), Error> {
+    // An empty truststore turns mutual TLS off.
+    let mutual_tls = members.get("MutualTlsAuthentication");
+    let truststore = mutual_tls.and_then(|settings| settings["TruststoreUri"].as_str());
+    if truststore.is_some_and(|uri| !uri.is_empty()) {
+        return Err(bad_request("Hearth has no mutual TLS for custom domains."));
+    }
+    match text(members, "RoutingMode") {
+        Some("ROUTING_RULE_ONLY") => Err(bad_request("Hearth has no routing rules.")),
+        Some(_) | None => Ok(()),
+    }
+}
+
 pub(crate) fn create<'a>(
     cx: &'a Context,
     operation: &'static str,
@@ -73,28 +88,14 @@ pub(crate) fn create<'a>(
     Box::pin(async move {
         let mut members = members.named;
         let name = name_of(&members);
-        let is_part = |letter: char| letter.is_ascii_alphanumeric() || "-.*".contains(letter);
-        if name.is_empty() || name.len() > 253 || !name.chars().all(is_part) {
-            return Err(bad_request("The domain name is invalid."));
-        }
-        if cx.is_of_cluster(&name) {
-            let text = "The domain is one at which clients reach the cluster.";
-            return Err(bad_request(text));
-        }
-        // Another account's domain must not become this account's. REST APIs have domains of their
-        // own, and so do user pools.
-        let mirror = cx.platform.mirror();
-        let known = mirror.owner(Domain::KIND, &name);
-        let is_taken = known.is_some_and(|owner| owner != *cx.account());
-        let others = ["apigateway/domain", "cognito/domain"];
-        let is_others = |kind: &&str| mirror.owner(kind, &name).is_some();
-        if is_taken || others.iter().any(is_others) {
-            return Err(conflict("The domain name you provided already exists."));
-        }
-        if members.contains_key("MutualTlsAuthentication") {
-            let text = "Hearth has no mutual TLS for custom domains.";
-            return Err(bad_request(text));
-        }
+        check_name(cx, Domain::KIND, &name).map_err(|error| match error {
+            DomainError::Invalid => bad_request("The domain name is invalid."),
+            DomainError::Reserved => {
+                bad_request("The domain is one at which clients reach the cluster.")
+            }
+            DomainError::Taken => conflict("The domain name you provided already exists."),
+        })?;
+        check_supported(&members)?;
         let tags = tags::checked(pairs(members.remove("Tags").as_ref()))?;
         members.insert("DomainName".to_owned(), name.clone().into());
         members.insert(
@@ -163,6 +164,7 @@ pub(crate) fn update<'a>(
 ) -> Running<'a> {
     Box::pin(async move {
         let name = name_of(&members.named);
+        check_supported(&members.named)?;
         let change = |found: &mut Found<Domain>| {
             let mut wanted = members.named.clone();
             wanted.remove("DomainName");

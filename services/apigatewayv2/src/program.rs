@@ -36,6 +36,8 @@ pub(crate) enum Access {
     Open,
     Iam,
     Authorizer(Arc<Authorizer>),
+    /// No client can pass the check: the authorizer is missing, or the route requires an API key.
+    Closed,
 }
 
 /// An authorizer.
@@ -224,26 +226,27 @@ impl Program {
             let authorizer = text(part, "AuthorizerId").unwrap_or_default();
             let below = format!("{id}/");
             let mut responses = definition.all(Kind::RouteResponse);
-            Some(Route {
+            Route {
                 path: match route_key(&key) {
                     Some(RouteKey::Path(path)) => Some(path),
                     Some(RouteKey::Default) | None => None,
                 },
                 integration: integrations.get(target).cloned(),
                 access: match text(part, "AuthorizationType") {
+                    _ if part.get("ApiKeyRequired") == Some(&Value::Bool(true)) => Access::Closed,
+                    Some("NONE") | None => Access::Open,
                     Some("AWS_IAM") => Access::Iam,
-                    // A route is never open because its authorizer is missing.
-                    Some("JWT" | "CUSTOM") => {
-                        Access::Authorizer(authorizers.get(authorizer)?.clone())
+                    Some(_) => {
+                        let found = authorizers.get(authorizer).cloned();
+                        found.map_or(Access::Closed, Access::Authorizer)
                     }
-                    _ => Access::Open,
                 },
                 scopes: texts(part.get("AuthorizationScopes")),
                 has_response: responses.any(|(id, _)| id.starts_with(&below)),
                 key,
-            })
+            }
         };
-        let mut routes: Vec<_> = definition.all(Kind::Route).filter_map(route).collect();
+        let mut routes: Vec<_> = definition.all(Kind::Route).map(route).collect();
         routes.sort_by_key(|route| route.path.as_ref().map(Path::rank));
         Self { routes }
     }

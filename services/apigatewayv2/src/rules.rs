@@ -111,6 +111,14 @@ fn route(part: &Object, definition: &Definition, is_websocket: bool) -> Result<(
             return Err(bad_request(format!("Invalid target specified: {target}")));
         }
     }
+    if part.get("ApiKeyRequired") == Some(&Value::Bool(true)) {
+        return Err(bad_request("Hearth has API keys only for REST APIs."));
+    }
+    if is_websocket && key != "$connect" && text(part, "AuthorizationType") != Some("NONE") {
+        return Err(bad_request(
+            "Currently, authorization is restricted to the $connect route only",
+        ));
+    }
     let needed = match text(part, "AuthorizationType") {
         Some("JWT") => "JWT",
         Some("CUSTOM") => "REQUEST",

@@ -103,6 +103,13 @@ impl Throttle {
 }
 
 impl Staged {
+    /// Whether the throttle of a route admits one more request or message.
+    pub(crate) fn admits(&self, route: &str, now_ms: u64) -> bool {
+        let throttle = self.throttles.routes.get(route);
+        let throttle = throttle.or(self.throttles.default.as_ref());
+        throttle.is_none_or(|throttle| self.kept.admits(route, *throttle, now_ms))
+    }
+
     pub(crate) fn new(members: &Object) -> Self {
         let log = members.get("AccessLogSettings").and_then(Value::as_object);
         let log = log.and_then(|log| {

@@ -1,5 +1,6 @@
 //! The operations on stages.
 
+use hearth_aws_apis::access_log;
 use hearth_aws_protocol::wire::{Answer, Members};
 use hearth_kit::{Context, Error, Found, New, Running, too_many_writers};
 use serde_json::{Value, json};
@@ -7,7 +8,7 @@ use serde_json::{Value, json};
 use crate::answers::{answer, bad_request, conflict, list, not_found, too_many, written};
 use crate::change::{Changing, STAGES_MAX};
 use crate::deployments::existing;
-use crate::documents::{Api, Object, Stage, pairs, text};
+use crate::documents::{Api, Deployment, Object, Stage, pairs, text};
 use crate::parts::limits;
 use crate::tags;
 
@@ -31,6 +32,42 @@ fn check(stage: &Object, is_websocket: bool) -> Result<(), Error> {
         ));
     }
     Ok(())
+}
+
+/// Checks the permissions for the settings of a stage that act on other services: the log group of
+/// its access log, and the variables that the targets of roles read.
+async fn authorize_change(
+    cx: &Context,
+    api: &Changing,
+    before: &Object,
+    after: &Object,
+) -> Result<(), Error> {
+    fn log_group(stage: &Object) -> Option<&str> {
+        stage.get("AccessLogSettings")?["DestinationArn"].as_str()
+    }
+    if let Some(group) = log_group(after)
+        && log_group(before) != Some(group)
+    {
+        access_log::authorize_destination(cx, group)?;
+    }
+    let members = ["DeploymentId", "StageVariables"];
+    if members
+        .iter()
+        .all(|name| before.get(*name) == after.get(*name))
+    {
+        return Ok(());
+    }
+    let variables = after.get("StageVariables").and_then(Value::as_object);
+    let variables = variables.cloned().unwrap_or_default();
+    // The next deployment has the current definition.
+    let uses = api.definition.value.role_uses();
+    uses.authorize_variables(cx, &variables)?;
+    let name = format!("{}/{}", api.api.name, member(after, "DeploymentId"));
+    let Some(deployment) = cx.get::<Deployment>(&name).await? else {
+        return Ok(());
+    };
+    let uses = deployment.value.definition.role_uses();
+    uses.authorize_variables(cx, &variables)
 }
 
 /// Creates a stage. An automatic stage is deployed at once.
@@ -58,6 +95,7 @@ pub(crate) async fn make(cx: &Context, api: &str, stage: Object) -> Result<Objec
                 "Maximum number of stages for this API has been reached.",
             ));
         }
+        authorize_change(cx, &changing, &Object::new(), &stage).await?;
         let mut new = Stage(stage.clone());
         if new.0.get("AutoDeploy") == Some(&Value::Bool(true)) {
             new.0.remove("DeploymentId");
@@ -160,7 +198,9 @@ async fn change_stage(
         let stage = stages.find(|stage| stage.name == document);
         let stage = stage.ok_or_else(|| not_found("Stage", name))?;
         let was_automatic = stage.value.0.get("AutoDeploy") == Some(&Value::Bool(true));
+        let before = stage.value.0.clone();
         decide(&mut stage.value.0)?;
+        let after = stage.value.0.clone();
         stage.value.0.insert("LastUpdatedDate".to_owned(), now);
         let is_automatic = stage.value.0.get("AutoDeploy") == Some(&Value::Bool(true));
         if is_automatic && !was_automatic {
@@ -168,6 +208,7 @@ async fn change_stage(
         } else {
             plan.replace(stage)?;
         }
+        authorize_change(cx, &changing, &before, &after).await?;
         if cx.commit(plan).await? {
             let mut stages = changing.stages.iter();
             let stage = stages.find(|stage| stage.name == document);

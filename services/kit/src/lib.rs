@@ -42,7 +42,6 @@ pub mod messages;
 mod mirror;
 pub mod page;
 mod parts;
-mod passed;
 mod permissions;
 mod platform;
 mod principals;

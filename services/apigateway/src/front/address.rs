@@ -50,7 +50,8 @@ fn api_of<'a>(host: &'a str, path: &'a str) -> Option<(&'a str, &'a str)> {
 /// Returns the name of the custom domain that a host is. `*.example.com` stands for all hosts with
 /// one label more.
 fn domain(mirror: &Mirror, host: &str) -> Option<(AccountId, String)> {
-    let name = host.split(':').next().unwrap_or(host).to_ascii_lowercase();
+    let name = host.split(':').next().unwrap_or(host);
+    let name = name.trim_end_matches('.').to_ascii_lowercase();
     let wildcard = || {
         let (_, rest) = name.split_once('.')?;
         mirror.by_id::<Domain>(&format!("*.{rest}"))

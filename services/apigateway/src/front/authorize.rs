@@ -5,11 +5,11 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use hearth_aws_apis::authorization::{INVOKE, verify_signature};
 use hearth_aws_apis::jwt::{self, Keys, Refused, Wanted};
 use hearth_aws_protocol::codes as shared;
-use hearth_core::policy::{Policy, Request, Said};
-use hearth_kit::authority::Facts;
-use hearth_kit::{Error, Question};
+use hearth_core::policy::Said;
+use hearth_kit::Error;
 use regex::Regex;
 use serde_json::{Map, Value, json};
 
@@ -21,7 +21,6 @@ use super::refusal::Refusal;
 use super::routes::Route;
 use crate::entity::Entity;
 
-const ACTION: &str = "execute-api:Invoke";
 /// The life of a decision without another setting: "The default value is 300."
 const TTL_S: u64 = 300;
 
@@ -131,25 +130,14 @@ fn matches(authorizer: &Entity, text: &str) -> bool {
 fn own_policy(exchange: &Exchange<'_>) -> Said {
     match &exchange.program.policy {
         None => Said::Allow,
-        Some(policy) => asked(exchange, policy),
+        Some(policy) => exchange.invoke_request().evaluate(policy),
     }
-}
-
-fn asked(exchange: &Exchange<'_>, policy: &Policy) -> Said {
-    let cx = exchange.cx;
-    let facts = Facts::of_anybody(cx.caller.source, (&cx.region, cx.platform.unix_ms()));
-    policy.said(&Request {
-        callers: &[],
-        action: ACTION,
-        resource: &exchange.arn(),
-        context: &facts.context(),
-    })
 }
 
 /// Returns the refusal of a client without a name.
 fn anonymous(exchange: &Exchange<'_>, reason: &str) -> Refusal {
     let text = format!(
-        "User: anonymous is not authorized to perform: {ACTION} on resource: {}{reason}",
+        "User: anonymous is not authorized to perform: {INVOKE} on resource: {}{reason}",
         exchange.arn()
     );
     Refusal::denied(&hidden(exchange, &text))
@@ -165,22 +153,10 @@ fn hidden(exchange: &Exchange<'_>, text: &str) -> String {
 
 /// Checks a signature of IAM, and the permissions of the signer.
 fn signed(exchange: &mut Exchange<'_>) -> Result<(), Refusal> {
-    let platform = &exchange.cx.platform;
-    let signer = platform.signer("execute-api", &exchange.head, &exchange.body);
+    let signer = verify_signature(exchange.cx, &exchange.head, &exchange.body);
     let signer = signer.map_err(|error| unsigned(&error))?;
-    let facts = Facts::of_anybody(
-        exchange.cx.caller.source,
-        (&exchange.cx.region, platform.unix_ms()),
-    );
-    let resource = exchange.arn();
-    let question = Question {
-        action: ACTION,
-        resource: &resource,
-        policy: exchange.program.policy.as_ref(),
-        is_own: signer.caller.account == *exchange.cx.account(),
-        context: &facts.context(),
-    };
-    let allowed = signer.permissions.ask(&question);
+    let policy = exchange.program.policy.as_ref();
+    let allowed = exchange.invoke_request().authorize(&signer, policy);
     allowed.map_err(|error| Refusal::denied(&hidden(exchange, error.message())))?;
     let caller = &signer.caller;
     let identity = &mut exchange.context["identity"];
@@ -224,14 +200,16 @@ async fn custom(
         .program
         .policy
         .as_ref()
-        .map(|policy| asked(exchange, policy));
+        .map(|policy| exchange.invoke_request().evaluate(policy));
     if of_api == Some(Said::Deny) {
         return Err(explicitly());
     }
     let identity = identity(exchange, authorizer)?;
     let started_ms = exchange.cx.platform.unix_ms();
     let decision = decision(exchange, route, (authorizer, &identity)).await?;
-    let said = asked(exchange, &decision.policy_document);
+    let said = exchange
+        .invoke_request()
+        .evaluate(&decision.policy_document);
     match said {
         Said::Deny => return Err(explicitly()),
         Said::Nothing if of_api.is_none_or(|said| said == Said::Nothing) => return Err(denied()),

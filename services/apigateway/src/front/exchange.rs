@@ -5,9 +5,10 @@ use std::sync::Arc;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use hearth_aws_apis::authorization::InvokeRequest;
 use hearth_aws_apis::mapping::Given;
 use hearth_aws_apis::services::pairs;
-use hearth_aws_protocol::proxy::request::{decoded_path, protocol, written};
+use hearth_aws_protocol::proxy::request::{protocol, written};
 use hearth_kit::{Context, Signer};
 use http::header::{HeaderMap, HeaderName, HeaderValue, USER_AGENT};
 use http::request::Parts;
@@ -193,10 +194,18 @@ impl<'a> Exchange<'a> {
         }
     }
 
-    /// Returns the ARN of the request, which the policies of functions and callers name:
-    /// `arn:aws:execute-api:us-east-1:123456789012:abc/dev/GET/pets/1`.
+    /// Returns the request as policies see it.
+    pub(super) fn invoke_request(&self) -> InvokeRequest<'_> {
+        let Address {
+            api, stage, path, ..
+        } = &self.address;
+        let prefix = format!("{api}/{stage}/{}", self.method());
+        InvokeRequest::new(self.cx, &self.head.headers, &prefix, Some(path))
+    }
+
+    /// Returns the ARN of the request, with its real path.
     pub(super) fn arn(&self) -> String {
-        self.arn_of(self.method(), &decoded_path(&self.address.path))
+        self.invoke_request().arn().to_owned()
     }
 
     /// Returns the ARN of a method and a path.

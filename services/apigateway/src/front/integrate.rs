@@ -6,10 +6,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::{Either, select};
-use hearth_aws_apis::functions::{self, as_role, function_of};
+use hearth_aws_apis::functions::{self, function_of};
 use hearth_aws_apis::mapping::{Mapping, with_variables};
+use hearth_aws_apis::roles::{CALLER_CREDENTIALS, PRINCIPAL, assume_role};
 use hearth_kit::{Context, Failure, Invoked, Streamed};
 use http::{HeaderMap, HeaderName, HeaderValue, Response};
+use serde_json::json;
 
 use super::event;
 use super::exchange::Exchange;
@@ -17,9 +19,6 @@ use super::program::Integration;
 use super::refusal::Refusal;
 use super::routes::Route;
 use super::{mapped, reply};
-
-/// The credentials of an integration that uses those of the client.
-const OF_CALLER: &str = "arn:aws:iam::*:user/*";
 
 /// Answers a request by the integration of its method.
 pub(super) async fn answer(
@@ -54,7 +53,7 @@ async fn function(
     let event = event::event(exchange, route);
     let source = exchange.arn_of(exchange.method(), &route.resource.path);
     if integration.is_streamed {
-        return streamed(exchange, integration, source, event.to_string().into());
+        return streamed(exchange, integration, source, event.to_string().into()).await;
     }
     let place = (&*integration.uri, integration.credentials.as_deref());
     let event = Bytes::from(event.to_string());
@@ -84,7 +83,7 @@ pub(super) fn add_trace(exchange: &Exchange<'_>, headers: &mut HeaderMap) {
 
 /// Has the gateway send what the function writes. Source:
 /// <https://docs.aws.amazon.com/apigateway/latest/developerguide/response-transfer-mode-lambda.html>
-fn streamed(
+async fn streamed(
     exchange: &Exchange<'_>,
     integration: &Integration,
     source_arn: String,
@@ -95,12 +94,13 @@ fn streamed(
     let function = function_of(&uri).ok_or_else(|| Refusal::broken(500))?;
     if let Some(role) = &integration.credentials {
         let role = with_role(exchange, role).map_err(broken)?;
-        let allowed = role.permissions.check("lambda:InvokeFunction", function);
-        allowed.map_err(|_| Refusal::broken(500))?;
+        // Lambda authorizes a dry run as it does the invocation, with the function's policy and tags.
+        let input = json!({ "FunctionName": function, "InvocationType": "DryRun" });
+        role.call("lambda", "Invoke", input).await.map_err(broken)?;
     }
     let mut response = Response::new(Bytes::new());
     response.extensions_mut().insert(Streamed {
-        service: functions::PRINCIPAL,
+        service: PRINCIPAL,
         source_arn,
         function_arn: function.to_owned(),
         is_allowed: integration.credentials.is_some(),
@@ -138,15 +138,15 @@ pub(super) fn set(headers: &mut HeaderMap, mapping: &Mapping, values: Vec<String
 /// Returns a context with the permissions of a role that trusts API Gateway, or with those of the
 /// client.
 pub(super) fn with_role(exchange: &Exchange<'_>, role: &str) -> Result<Context, Failure> {
-    let (cx, role) = (exchange.cx, with_variables(role, &exchange.variables));
-    if let (OF_CALLER, Some(signer)) = (&*role, &exchange.signer) {
+    let cx = exchange.cx;
+    if let (CALLER_CREDENTIALS, Some(signer)) = (role, &exchange.signer) {
         return Ok(Context {
             caller: signer.caller.clone(),
             permissions: signer.permissions.clone(),
             ..cx.clone()
         });
     }
-    as_role(cx, &role)
+    assume_role(cx, &with_variables(role, &exchange.variables))
 }
 
 /// Invokes the function in an integration's address. The function's policy must allow it, or the

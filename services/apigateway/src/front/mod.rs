@@ -34,6 +34,7 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use hearth_aws_apis::access_log::{self, AccessLogs};
+use hearth_aws_apis::authorization::has_dot_segment;
 use hearth_aws_apis::metrics::Ended;
 use hearth_core::usage::items::REST_REQUESTS;
 use hearth_kit::{Context, Front, Served};
@@ -44,7 +45,8 @@ use self::address::Address;
 use self::exchange::{Chosen, Exchange};
 use self::program::Program;
 use self::refusal::Refusal;
-use crate::documents::Stage;
+use crate::account::log_role;
+use crate::documents::{RestApi, Stage};
 use crate::entity::Entity;
 use crate::packed::{Part, unpack};
 use crate::snapshot::Snapshot;
@@ -90,6 +92,14 @@ async fn serve(cx: &Context, request: Request<Bytes>) -> Response<Bytes> {
     let Some(stage) = cx.watched::<Stage>(&format!("{}/{}", address.api, address.stage)) else {
         return forbidden();
     };
+    let endpoint = cx.watched::<RestApi>(&address.api);
+    if endpoint.is_some_and(|endpoint| endpoint.is_private) {
+        let text = "Forbidden: the API is private, and Hearth has no VPC endpoints";
+        return plain(StatusCode::FORBIDDEN, text, "ForbiddenException");
+    }
+    if has_dot_segment(&address.path) {
+        return forbidden();
+    }
     let Some(chosen) = choose(cx, &address.api, stage) else {
         return plain(
             StatusCode::INTERNAL_SERVER_ERROR,
@@ -158,7 +168,12 @@ fn log(exchange: &Exchange<'_>, refused: Option<&Refusal>, response: &Response<B
     let line = access_log::line(format, |name| access_log::member(&context, name));
     let stream = format!("{}/{}", exchange.address.api, exchange.address.stage);
     let logs = exchange.cx.part::<AccessLogs>();
-    logs.add(exchange.cx, (destination, &stream), line);
+    logs.add(
+        exchange.cx,
+        (destination, &stream),
+        log_role(exchange.cx),
+        line,
+    );
 }
 
 async fn answer(exchange: &mut Exchange<'_>) -> Result<Response<Bytes>, Refusal> {

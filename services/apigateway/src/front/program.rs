@@ -16,6 +16,9 @@ use crate::entity::Entity;
 use crate::integrations::{STREAM_MAX_MS, TIMEOUT_MAX_MS};
 use crate::snapshot::Snapshot;
 
+const DENY_ALL: &str =
+    r#"{"Statement":[{"Effect":"Deny","Principal":"*","Action":"*","Resource":"*"}]}"#;
+
 /// A deployed API.
 #[derive(Debug)]
 pub(crate) struct Program {
@@ -117,9 +120,11 @@ impl Program {
                 }));
             }
         }
-        let policy = api
-            .text("policy")
-            .and_then(|text| serde_json::from_str(text).ok());
+        // A stored policy that cannot be parsed must not leave the API open.
+        let policy = api.text("policy").map(|text| {
+            let parsed = serde_json::from_str(text).or_else(|_| serde_json::from_str(DENY_ALL));
+            parsed.expect("DENY_ALL is a policy")
+        });
         Self {
             policy,
             binary: MediaTypes::new(api.get("binaryMediaTypes")),

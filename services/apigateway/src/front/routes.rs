@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use hearth_aws_protocol::proxy::request::percent_decoded;
 use serde_json::{Map, Value};
 
 use super::program::{Method, Resource};
@@ -81,7 +82,9 @@ impl Routes {
             Some((part, rest)) => (part, Some(rest)),
             None => (path, None),
         };
-        let by_name = self.names.get(part);
+        // An encoded name must not fall through to a variable, which may have another authorizer.
+        let decoded = || self.names.get(&percent_decoded(part.as_bytes()));
+        let by_name = self.names.get(part).or_else(decoded);
         if let Some(route) = by_name.and_then(|next| next.below(method, rest)) {
             return Some(route);
         }
@@ -153,6 +156,7 @@ mod tests {
                 Some(("/{proxy+}", json!({ "proxy": "test" }))),
             ),
             ("OPTIONS", "/test/any", Some(("/test/any", json!({})))),
+            ("POST", "/t%65st", Some(("/test", json!({})))),
             ("GET", "/test", None),
             (
                 "GET",

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use hearth_aws_apis::authorization::has_dot_segment;
 use hearth_kit::{Context, Error};
 use http::{HeaderMap, Request, Response};
 use serde_json::{Map, Value, json};
@@ -22,6 +23,7 @@ use crate::definition::Api;
 use crate::errors::{bad, missing, no_resource};
 use crate::model::{TestInvokeMethodRequest, TestInvokeMethodResponse};
 use crate::snapshot::Snapshot;
+use crate::stages::authorize_variables;
 
 /// The stage in the ARN of a trial request, as on AWS.
 const STAGE: &str = "test-invoke-stage";
@@ -32,6 +34,8 @@ pub(crate) async fn test_invoke_method(
 ) -> Result<TestInvokeMethodResponse, Error> {
     let given = named(&input);
     let api = Api::open(cx, input.rest_api_id.as_deref(), no_resource).await?;
+    let stage = json!({ "variables": input.stage_variables }).into();
+    authorize_variables(cx, &api.definition, &stage)?;
     let id = input.resource_id.unwrap_or_default();
     if !api.definition.resources.contains_key(&id) {
         return Err(no_resource(cx, &id));
@@ -56,9 +60,8 @@ pub(crate) async fn test_invoke_method(
     let bare = path.split('?').next().unwrap_or_default();
     route.parameters = parameters(&template, bare);
     let request = Request::builder().method(name.as_str()).uri(percent(&path));
-    let mut request = request
-        .body(())
-        .map_err(|_| bad("Invalid path specified"))?;
+    let request = request.body(()).ok().filter(|_| !has_dot_segment(bare));
+    let mut request = request.ok_or_else(|| bad("Invalid path specified"))?;
     *request.headers_mut() = headers(cx, input.headers, input.multi_value_headers);
     let (head, ()) = request.into_parts();
     let address = Address {
@@ -69,7 +72,7 @@ pub(crate) async fn test_invoke_method(
         host: format!("{}.execute-api.{}.amazonaws.com", api.id(), cx.region),
     };
     let chosen = Chosen {
-        stage: Arc::new(json!({ "variables": input.stage_variables }).into()),
+        stage: Arc::new(stage),
         program: Arc::new(program),
         deployment: String::new(),
         is_canary: None,
@@ -86,16 +89,20 @@ pub(crate) async fn test_invoke_method(
     let is_done = answered.is_ok();
     let response = answered.unwrap_or_else(|refusal| refusal.response(&exchange));
     let log = log(&exchange, route, &given, (&response, is_done));
-    let (last, all) = event::headers(response.headers(), &[]);
     let latency = cx.platform.unix_ms().saturating_sub(started_ms);
-    Ok(TestInvokeMethodResponse {
+    Ok(output(&response, log, latency))
+}
+
+fn output(response: &Response<Bytes>, log: String, latency_ms: u64) -> TestInvokeMethodResponse {
+    let (last, all) = event::headers(response.headers(), &[]);
+    TestInvokeMethodResponse {
         status: Some(response.status().as_u16().into()),
         headers: serde_json::from_value(last.into()).ok(),
         multi_value_headers: serde_json::from_value(all.into()).ok(),
         body: Some(String::from_utf8_lossy(response.body()).into_owned()),
         log: Some(log),
-        latency: i64::try_from(latency).ok(),
-    })
+        latency: i64::try_from(latency_ms).ok(),
+    }
 }
 
 /// Returns the header of a new trace.

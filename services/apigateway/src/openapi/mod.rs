@@ -15,6 +15,7 @@ mod security;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use hearth_aws_apis::openapi::{disables_default_endpoint, endpoint_configuration};
 use hearth_kit::{Context, Error};
 use serde_json::{Map, Value, json};
 
@@ -214,21 +215,20 @@ impl Importing<'_> {
             };
             api.set("policy", checked_policy(self.cx, id, &text)?);
         }
-        self.endpoint(api, of("endpoint-configuration"))?;
+        self.endpoint(api)?;
         apis::check(api)
     }
 
     /// Sets the endpoint configuration that the document or the request's parameters ask for.
-    fn endpoint(&self, api: &mut Entity, asked: Option<&Value>) -> Result<(), Error> {
+    fn endpoint(&self, api: &mut Entity) -> Result<(), Error> {
         let mut endpoint = Map::new();
-        if let Some(Value::Object(asked)) = asked {
-            if let Some(is_disabled) = asked.get("disableExecuteApiEndpoint") {
-                api.set("disableExecuteApiEndpoint", is_disabled.clone());
-            }
-            if let Some(ids) = asked.get("vpcEndpointIds") {
-                endpoint.insert("vpcEndpointIds".to_owned(), ids.clone());
-                endpoint.insert("types".to_owned(), json!(["PRIVATE"]));
-            }
+        if let Some(is_disabled) = disables_default_endpoint(self.document) {
+            api.set("disableExecuteApiEndpoint", is_disabled);
+        }
+        let asked = endpoint_configuration(self.document);
+        if let Some(ids) = asked.and_then(|asked| asked.get("vpcEndpointIds")) {
+            endpoint.insert("vpcEndpointIds".to_owned(), ids.clone());
+            endpoint.insert("types".to_owned(), json!(["PRIVATE"]));
         }
         if let Some(kind) = self.parameters.get("endpointConfigurationTypes") {
             endpoint.insert("types".to_owned(), json!([kind]));

@@ -93,7 +93,8 @@ impl Importing<'_> {
             }
         }
         let own = operation["x-amazon-apigateway-auth"]["type"].as_str();
-        if let Some(kind @ ("NONE" | "AWS_IAM")) = own {
+        let own = own.map(str::to_ascii_uppercase);
+        if let Some(kind @ ("NONE" | "AWS_IAM")) = own.as_deref() {
             method.set("authorizationType", kind);
             method.set("authorizerId", Value::Null);
         }

@@ -32,6 +32,8 @@ pub(crate) struct Address {
     pub(crate) domain: String,
     /// The request's port.
     pub(crate) port: Option<u16>,
+    /// Whether the request uses the endpoint that `DisableExecuteApiEndpoint` disables.
+    pub(crate) is_default_endpoint: bool,
 }
 
 /// Returns the host and the port of a request.
@@ -73,7 +75,12 @@ pub(crate) fn find(mirror: &Mirror, parts: &Parts) -> Option<Address> {
         && let Some(id) = connections::id_of(path)
     {
         let (api, stage) = connections::place_of(&id)?;
-        return of_api(mirror, &api, &format!("/{stage}{path}"), (domain, port));
+        let address = of_api(mirror, &api, &format!("/{stage}{path}"), (domain, port))?;
+        // The host may be a custom domain. These requests are signed, and reach no route.
+        return address.api.is_websocket.then_some(Address {
+            is_default_endpoint: false,
+            ..address
+        });
     }
     if let Some((id, rest)) = domain.split_once('.')
         && rest.starts_with(LABEL)
@@ -96,6 +103,7 @@ pub(crate) fn find(mirror: &Mirror, parts: &Parts) -> Option<Address> {
         rest: rest.to_owned(),
         domain,
         port,
+        is_default_endpoint: false,
     })
 }
 
@@ -128,5 +136,6 @@ fn of_api(
         rest,
         domain,
         port,
+        is_default_endpoint: true,
     })
 }

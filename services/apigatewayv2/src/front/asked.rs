@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use hearth_aws_apis::authorization::InvokeRequest;
 use hearth_aws_protocol::proxy::request;
 use hearth_kit::{Context, Signer};
 use http::header::USER_AGENT;
@@ -45,9 +46,20 @@ pub(crate) enum Client {
 }
 
 impl Asked<'_> {
-    /// Returns the ARN that policies of functions and callers name:
-    /// `arn:aws:execute-api:REGION:ACCOUNT:API/STAGE/METHOD/path`.
-    pub(crate) fn arn(&self) -> String {
+    /// Returns the request as the policies of callers and authorizers see it, with its real path.
+    pub(crate) fn invoke_request(&self) -> InvokeRequest<'_> {
+        let api = &self.address.api;
+        let (method, path) = match api.is_websocket {
+            true => (self.route_key, None),
+            false => (self.parts.method.as_str(), Some(self.address.rest.as_str())),
+        };
+        let prefix = format!("{}/{}/{method}", api.id, self.stage.name);
+        InvokeRequest::new(self.cx, &self.parts.headers, &prefix, path)
+    }
+
+    /// Returns the ARN of the route, which the policy of its function names as the source:
+    /// `arn:aws:execute-api:REGION:ACCOUNT:API/STAGE/GET/users/{id}`.
+    pub(crate) fn source_arn(&self) -> String {
         let place = match self.route_key.split_once(' ') {
             Some(("ANY", path)) => format!("{}{path}", self.parts.method),
             Some((method, path)) => format!("{method}{path}"),

@@ -3,8 +3,9 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use hearth_aws_apis::authorization::{InvokeRequest, verify_signature};
 use hearth_aws_apis::jwt::{self, Refused, Wanted};
-use hearth_core::policy::{Policy, Request};
+use hearth_core::policy::{Policy, Said};
 use http::header::{HeaderValue, WWW_AUTHENTICATE};
 use http::{Response, StatusCode};
 use serde_json::{Map, Value, json};
@@ -29,6 +30,7 @@ pub(crate) async fn check_with(
 ) -> Result<Client, Refusal> {
     let authorizer = match &route.access {
         Access::Open => return Ok(Client::Unknown),
+        Access::Closed => return Err(forbidden()),
         Access::Iam => return signer(asked),
         Access::Authorizer(authorizer) => authorizer,
     };
@@ -63,11 +65,10 @@ fn unauthorized() -> Refusal {
 /// Checks the signature, and the signer's permission to invoke the API. HTTP APIs have no policies
 /// of their own, so the signer must be of the same account.
 fn signer(asked: &Asked<'_>) -> Result<Client, Refusal> {
-    let platform = &asked.cx.platform;
-    let signer = platform.signer("execute-api", &asked.parts, &asked.body);
+    let signer = verify_signature(asked.cx, &asked.parts, &asked.body);
     let signer = signer.map_err(|_| forbidden())?;
     let is_own = signer.caller.account == asked.address.account;
-    let allowed = signer.permissions.check("execute-api:Invoke", &asked.arn());
+    let allowed = asked.invoke_request().authorize(&signer, None);
     match is_own && allowed.is_ok() {
         true => Ok(Client::Signer(Box::new(signer))),
         false => Err(forbidden()),
@@ -151,7 +152,7 @@ async fn function(
             answer
         }
     };
-    decided(&answer, *is_simple, &asked.arn())
+    decided(&answer, *is_simple, &asked.invoke_request())
 }
 
 async fn invoked(
@@ -175,11 +176,11 @@ async fn invoked(
     };
     event["type"] = "REQUEST".into();
     if *is_new {
-        event["routeArn"] = asked.arn().into();
+        event["routeArn"] = asked.invoke_request().arn().into();
         event["identitySource"] = json!(values);
         event::without_nulls(&mut event);
     } else {
-        event["methodArn"] = asked.arn().into();
+        event["methodArn"] = asked.invoke_request().arn().into();
         event["identitySource"] = values.join(",").into();
         event["authorizationToken"] = values.join(",").into();
     }
@@ -197,7 +198,7 @@ async fn invoked(
 pub(super) fn decided(
     answer: &Map<String, Value>,
     is_simple: bool,
-    arn: &str,
+    request: &InvokeRequest<'_>,
 ) -> Result<Client, Refusal> {
     let is_allowed = if is_simple {
         answer.get("isAuthorized") == Some(&Value::Bool(true))
@@ -206,14 +207,7 @@ pub(super) fn decided(
             return Err(failed());
         };
         let policy = Policy::of_identity(&document.to_string());
-        policy.is_ok_and(|policy| {
-            policy.allows(&Request {
-                callers: &[],
-                action: "execute-api:Invoke",
-                resource: arn,
-                context: &[],
-            })
-        })
+        policy.is_ok_and(|policy| request.evaluate(&policy) == Said::Allow)
     };
     if !is_allowed {
         return Err(forbidden());

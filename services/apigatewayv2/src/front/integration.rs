@@ -5,13 +5,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::{Either, select};
-use hearth_aws_apis::functions::{self, as_role};
+use hearth_aws_apis::functions;
+use hearth_aws_apis::roles::assume_role;
 use hearth_aws_protocol::proxy::reply::Reply;
 use hearth_kit::Context;
 use http::header::{
     CONNECTION, CONTENT_LENGTH, HOST, HeaderName, HeaderValue, TRANSFER_ENCODING, UPGRADE,
 };
 use http::{Request, Response, StatusCode};
+use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use serde_json::{Map, Value, json};
 
 use super::asked::Asked;
@@ -21,6 +23,22 @@ use crate::program::{Integration, function_arn};
 
 /// The content type of an answer that names none. AWS's own test tool has it from the service.
 const UNNAMED: &str = "text/plain; charset=utf-8";
+
+/// The characters of a decoded path parameter that are encoded again in a URL. Otherwise `9%3F` and
+/// `%2539` would reach the server as `9`, which is not the authorized path.
+const IN_PATH: &AsciiSet = &CONTROLS
+    .add(b' ')
+    .add(b'"')
+    .add(b'#')
+    .add(b'%')
+    .add(b'<')
+    .add(b'>')
+    .add(b'?')
+    .add(b'\\')
+    .add(b'^')
+    .add(b'`')
+    .add(b'{')
+    .add(b'}');
 
 /// The actions that an integration may have, with the service and its operation. Source:
 /// <https://docs.aws.amazon.com/apigateway/latest/developerguide/http-api-develop-integrations-aws-services-reference.html>
@@ -85,7 +103,7 @@ async fn invoke(asked: &Asked<'_>, integration: &Integration) -> Response<Bytes>
     }
     let uri = expand(&integration.uri, |name| asked.variable(name));
     let function = (uri.as_str(), integration.credentials.as_deref());
-    let source = asked.arn();
+    let source = asked.source_arn();
     let payload = call_function(asked.cx, function, &source, event.into());
     let Some(payload) = payload.await else {
         return failed();
@@ -112,7 +130,7 @@ pub(crate) async fn call_function(
     payload: Bytes,
 ) -> Option<Bytes> {
     let role = match role {
-        Some(role) => Some(as_role(cx, role).ok()?),
+        Some(role) => Some(assume_role(cx, role).ok()?),
         None => None,
     };
     let function = (function_arn(uri), role.as_ref());
@@ -129,7 +147,8 @@ async fn fetch(asked: &Asked<'_>, integration: &Integration) -> Response<Bytes> 
         [CONNECTION, CONTENT_LENGTH, HOST, TRANSFER_ENCODING, UPGRADE];
     let mut uri = expand(&integration.uri, |name| asked.variable(name));
     for (name, value) in &asked.path_parameters {
-        uri = uri.replace(&format!("{{{name}}}"), value);
+        let value = utf8_percent_encode(value, IN_PATH).to_string();
+        uri = uri.replace(&format!("{{{name}}}"), &value);
     }
     if let Some(query) = asked.parts.uri.query() {
         uri.push(if uri.contains('?') { '&' } else { '?' });
@@ -178,7 +197,7 @@ async fn act(asked: &Asked<'_>, integration: &Integration, action: &str) -> Resp
         return failed();
     };
     let role = integration.credentials.as_deref().unwrap_or_default();
-    let Ok(cx) = as_role(asked.cx, role) else {
+    let Ok(cx) = assume_role(asked.cx, role) else {
         return failed();
     };
     let parameters = integration.parameters.iter();

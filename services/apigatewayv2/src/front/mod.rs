@@ -21,6 +21,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use hearth_aws_apis::access_log::{self, AccessLogs};
+use hearth_aws_apis::authorization::has_dot_segment;
 use hearth_aws_apis::metrics::Ended;
 use hearth_core::usage::items::HTTP_REQUESTS;
 use hearth_kit::{Context, Front, Served};
@@ -118,10 +119,11 @@ pub(crate) fn program_of(cx: &Context, address: &Address) -> Option<(Arc<Staged>
 }
 
 async fn answer(cx: &Context, address: Address, (parts, body): (Parts, Bytes)) -> Response<Bytes> {
-    let is_custom =
-        !parts.uri.path().starts_with(PREFIX) && !address.domain.contains(".execute-api.");
-    if address.api.needs_domain && !is_custom {
+    if address.api.needs_domain && address.is_default_endpoint {
         return not_found();
+    }
+    if has_dot_segment(&address.rest) {
+        return refusal(StatusCode::FORBIDDEN, "Forbidden");
     }
     if address.api.is_websocket {
         return sockets::serve(cx, address, (parts, body)).await;
@@ -133,12 +135,7 @@ async fn answer(cx: &Context, address: Address, (parts, body): (Parts, Bytes)) -
     else {
         return not_found();
     };
-    let throttle = stage.throttles.routes.get(&route.key);
-    if let Some(throttle) = throttle.or(stage.throttles.default.as_ref())
-        && !stage
-            .kept
-            .admits(&route.key, *throttle, cx.platform.unix_ms())
-    {
+    if !stage.admits(&route.key, cx.platform.unix_ms()) {
         return refusal(StatusCode::TOO_MANY_REQUESTS, "Too Many Requests");
     }
     let mut asked = Asked {
@@ -193,5 +190,5 @@ fn write(cx: &Context, (api, stage): (&str, &Staged), line: &str, response: &Res
     });
     let stream = format!("{api}/{}", stage.name);
     let logs = cx.part::<AccessLogs>();
-    logs.add(cx, (destination, &stream), line);
+    logs.add(cx, (destination, &stream), None, line);
 }

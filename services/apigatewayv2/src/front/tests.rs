@@ -4,6 +4,7 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
+use hearth_aws_apis::authorization::InvokeRequest;
 use hearth_kit::{Invoked, run};
 use http::{Request, Response};
 use serde_json::{Value, json};
@@ -361,11 +362,12 @@ fn a_policy_decides_about_the_route() {
         }]);
         let document = json!({"Version": "2012-10-17", "Statement": statement});
         let answer = json!({"principalId": "p", "policyDocument": document});
-        let arn = "arn:aws:execute-api:r:1:api/dev/GET/a";
-        super::authorizer::decided(answer.as_object().unwrap(), false, arn).is_ok()
+        let (cx, headers) = (Cluster::new().cx, http::HeaderMap::new());
+        let request = InvokeRequest::new(&cx, &headers, "api/dev/GET", Some("/a"));
+        super::authorizer::decided(answer.as_object().unwrap(), false, &request).is_ok()
     };
-    assert!(policy("Allow", "arn:aws:execute-api:r:1:api/*/GET/*"));
-    assert!(!policy("Allow", "arn:aws:execute-api:r:1:api/*/POST/*"));
+    assert!(policy("Allow", "arn:aws:execute-api:*:*:api/*/GET/*"));
+    assert!(!policy("Allow", "arn:aws:execute-api:*:*:api/*/POST/*"));
     assert!(!policy("Deny", "*"));
 }
 

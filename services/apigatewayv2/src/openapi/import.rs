@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use hearth_aws_apis::openapi::disables_default_endpoint;
 use hearth_kit::Error;
 use serde_json::{Map, Value, json};
 
@@ -76,6 +77,9 @@ fn api(document: &Value) -> Object {
     let mut api = renamed(info, &names);
     api.entry("Name").or_insert_with(|| "imported".into());
     api.insert("ProtocolType".to_owned(), "HTTP".into());
+    if let Some(is_disabled) = disables_default_endpoint(document) {
+        api.insert("DisableExecuteApiEndpoint".to_owned(), is_disabled.into());
+    }
     let cors = renamed(&document["x-amazon-apigateway-cors"], &CORS);
     if !cors.is_empty() {
         let lists = [

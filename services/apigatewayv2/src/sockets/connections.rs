@@ -11,6 +11,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
 use futures::SinkExt as _;
 use futures::channel::mpsc::Sender;
+use hearth_aws_apis::authorization::verify_signature;
 use hearth_aws_protocol::proxy::request::{joined, percent_decoded};
 use hearth_core::store::TRANSACTION_MAX;
 use hearth_kit::{Context, Kept, Message, New, Stored};
@@ -213,7 +214,7 @@ pub(super) async fn serve(
     (parts, body): (Parts, Bytes),
 ) -> Response<Bytes> {
     let forbidden = |text: &str| failed(StatusCode::FORBIDDEN, "ForbiddenException", text);
-    let signer = match cx.platform.signer("execute-api", &parts, &body) {
+    let signer = match verify_signature(cx, &parts, &body) {
         Ok(signer) if signer.caller.account == address.account => signer,
         Ok(_) => return forbidden("Forbidden"),
         Err(error) => return forbidden(error.message()),

@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use hearth_aws_apis::endpoint::{Received, Sent};
-use hearth_aws_apis::functions::{self, as_role, function_of};
+use hearth_aws_apis::functions::{self, function_of};
 use hearth_aws_apis::mapping::{Given, Mapping, Place};
+use hearth_aws_apis::roles::assume_role;
 use hearth_aws_apis::vtl::{self, Template};
 use hearth_aws_apis::{services, web};
 use hearth_aws_protocol::proxy::reply::Reply;
@@ -238,7 +239,10 @@ impl Message<'_> {
             return web::ask(self.cx, (self.api, None), sent).await.ok();
         }
         let role = integration.credentials.as_deref();
-        let role = role.map(|role| as_role(self.cx, role)).transpose().ok()?;
+        let role = role
+            .map(|role| assume_role(self.cx, role))
+            .transpose()
+            .ok()?;
         match function_of(&sent.uri) {
             Some(function) => {
                 let function = (function, role.as_ref());

@@ -32,7 +32,7 @@ use crate::front::authorizer;
 use crate::front::integration::call_function;
 use crate::front::mapping::{expand, part_of_body};
 use crate::front::{program_of, refusal};
-use crate::program::{Integration, Program, Route};
+use crate::program::{Access, Integration, Program, Route};
 use crate::settings::Staged;
 
 /// The messages of a connection that functions work on at the same time. The limit is Hearth's own.
@@ -53,6 +53,9 @@ pub(crate) async fn serve(
     let upgrade = parts.headers.get(UPGRADE);
     if !upgrade.is_some_and(|upgrade| upgrade.as_bytes().eq_ignore_ascii_case(b"websocket")) {
         return refusal(StatusCode::UPGRADE_REQUIRED, "Upgrade Required");
+    }
+    if !stage.admits("$connect", cx.platform.unix_ms()) {
+        return refusal(StatusCode::TOO_MANY_REQUESTS, "Too Many Requests");
     }
     connect(cx, (address, stage, program), (parts, body)).await
 }
@@ -179,9 +182,14 @@ async fn on_message(cx: &Context, connection: &Connection, message: Message) -> 
     });
     let own = |key: &str| !["$connect", "$disconnect"].contains(&key);
     let named = program.named(&key).filter(|route| own(&route.key));
-    let Some(route) = named.or_else(|| program.named("$default")) else {
+    let route = named.or_else(|| program.named("$default"));
+    // Only `$connect` can check a client. Earlier releases stored checks for other routes too.
+    let Some(route) = route.filter(|route| matches!(route.access, Access::Open)) else {
         return refused("Forbidden");
     };
+    if !stage.admits(&route.key, cx.platform.unix_ms()) {
+        return refused("Too Many Requests");
+    }
     let Some(integration) = &route.integration else {
         return refused("Internal server error");
     };
@@ -223,7 +231,7 @@ async fn run(
         let line = access_log::line(format, |name| access_log::member(&context, name));
         let stream = format!("{}/{}", connection.api.id, stage.name);
         cx.part::<AccessLogs>()
-            .add(cx, (destination, &stream), line);
+            .add(cx, (destination, &stream), None, line);
     }
     answered
 }

@@ -1,0 +1,77 @@
+//! The custom domains that an account may create. The gateway decides which requests reach them
+//! (`gateway/src/http/domains.rs`).
+
+use hearth_kit::Context;
+
+/// The kinds of documents that hold custom domains: of REST APIs, of HTTP and WebSocket APIs, and
+/// of user pools.
+const KINDS: [&str; 3] = ["apigateway/domain", "apigatewayv2/domain", "cognito/domain"];
+/// The longest DNS name.
+const NAME_MAX: usize = 253;
+
+/// The reason why an account cannot have a domain.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DomainError {
+    /// The name is not a DNS name with at least two labels.
+    Invalid,
+    /// Clients reach the cluster itself at this name.
+    Reserved,
+    /// Another account or another service has the name.
+    Taken,
+}
+
+/// Checks that the caller's account may store a domain as a document of `kind`. `name` is in lower
+/// case, and may begin with `*.`.
+///
+/// # Errors
+/// The account cannot have the domain.
+pub fn check_name(cx: &Context, kind: &str, name: &str) -> Result<(), DomainError> {
+    let is_label = |label: &str| {
+        !label.is_empty() && label.chars().all(|c| c.is_ascii_alphanumeric() || c == '-')
+    };
+    let host = name.strip_prefix("*.").unwrap_or(name);
+    if name.len() > NAME_MAX || !host.contains('.') || !host.split('.').all(is_label) {
+        return Err(DomainError::Invalid);
+    }
+    if cx.is_of_cluster(name) {
+        return Err(DomainError::Reserved);
+    }
+    // An exact name takes precedence over a wildcard, so it would take the wildcard's requests.
+    let (_, parent) = name.split_once('.').unwrap_or_default();
+    let wildcard = format!("*.{parent}");
+    let mirror = cx.platform.mirror();
+    let is_taken = KINDS.iter().any(|other| {
+        let owner = mirror.owner(other, name);
+        let is_of_other_service = *other != kind && owner.is_some();
+        let mut owners = owner.into_iter().chain(mirror.owner(other, &wildcard));
+        is_of_other_service || owners.any(|owner| owner != *cx.account())
+    });
+    match is_taken {
+        true => Err(DomainError::Taken),
+        false => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use hearth_kit::Memory;
+
+    use super::*;
+
+    #[test]
+    fn a_domain_is_a_dns_name_that_is_not_the_clusters() {
+        let mut cx = Memory::new(1).context(&"123456789012".parse().unwrap());
+        cx.asked.origin = "https://cloud.example.com".to_owned();
+        for (name, expected) in [
+            ("shop.example.com", Ok(())),
+            ("*.shop.example.com", Ok(())),
+            ("*.example.com", Err(DomainError::Reserved)),
+            ("cloud.example.com.", Err(DomainError::Invalid)),
+            ("*.com", Err(DomainError::Invalid)),
+            ("*.*.example.com", Err(DomainError::Invalid)),
+            ("gateway", Err(DomainError::Invalid)),
+        ] {
+            assert_eq!(check_name(&cx, KINDS[0], name), expected, "{name}");
+        }
+    }
+}

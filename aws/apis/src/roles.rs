@@ -1,0 +1,201 @@
+//! The roles of integrations and authorizers.
+//!
+//! A caller needs `iam:PassRole` whenever it decides which request API Gateway sends with a role.
+//! That is so if it sets the role, if it changes the target, and if it changes the stage variables
+//! that either one reads. Source:
+//! <https://docs.aws.amazon.com/IAM/latest/UserGuide/id_roles_use_passrole.html>
+
+use std::collections::BTreeMap;
+
+use hearth_kit::{Context, Error, Failure, Question};
+use serde_json::{Map, Value};
+
+use crate::mapping::with_variables;
+
+/// The service principal of API Gateway.
+pub const PRINCIPAL: &str = "apigateway.amazonaws.com";
+/// The credentials of an integration that uses those of the client.
+pub const CALLER_CREDENTIALS: &str = "arn:aws:iam::*:user/*";
+
+/// The members of integrations and authorizers that name a role, in both versions of the API.
+const ROLE_MEMBERS: [&str; 4] = [
+    "credentials",
+    "authorizerCredentials",
+    "CredentialsArn",
+    "AuthorizerCredentialsArn",
+];
+/// The members without an effect on the request that is sent with the role. All other members are
+/// part of the target. Case is ignored, because the two versions differ in it.
+const UNRELATED_MEMBERS: [&str; 8] = [
+    "authorizerResultTtlInSeconds",
+    "cacheKeyParameters",
+    "cacheNamespace",
+    "description",
+    "integrationResponses",
+    "name",
+    "responseParameters",
+    "timeoutInMillis",
+];
+
+/// A role, and the settings of the request that is sent with it.
+#[derive(Debug, PartialEq, Eq)]
+struct RoleUse {
+    role: String,
+    target: Value,
+}
+
+/// The integrations and authorizers of an API that have a role, by a key that is unique in the API.
+#[derive(Debug, Default)]
+pub struct RoleUses(BTreeMap<String, RoleUse>);
+
+impl RoleUses {
+    /// Adds an integration or an authorizer, if it has a role.
+    pub fn add(&mut self, key: String, members: &Map<String, Value>) {
+        let is_related = |name: &str| {
+            let mut unrelated = UNRELATED_MEMBERS.iter();
+            !unrelated.any(|other| other.eq_ignore_ascii_case(name))
+        };
+        for member in ROLE_MEMBERS {
+            let role = members.get(member).and_then(Value::as_str);
+            let Some(role) = role.filter(|role| !["", CALLER_CREDENTIALS].contains(role)) else {
+                continue;
+            };
+            let mut target = members.clone();
+            target.retain(|name, _| is_related(name));
+            let (role, target) = (role.to_owned(), target.into());
+            self.0
+                .insert(format!("{key}/{member}"), RoleUse { role, target });
+        }
+    }
+
+    /// Checks `iam:PassRole` for each use that is new or has changed since `before`.
+    ///
+    /// # Errors
+    /// The caller's policies do not allow it.
+    pub fn authorize_changes(&self, cx: &Context, before: &Self) -> Result<(), Error> {
+        let all = self.0.iter();
+        let mut changed = all.filter(|(key, used)| before.0.get(*key) != Some(used));
+        changed.try_for_each(|(_, used)| match used.role.contains("${") {
+            // A variable can expand to any role.
+            true => authorize_pass(cx, "*"),
+            false => authorize_pass(cx, &used.role),
+        })
+    }
+
+    /// Checks `iam:PassRole` for each use that reads stage variables, with these values of them.
+    ///
+    /// # Errors
+    /// The caller's policies do not allow it.
+    pub fn authorize_variables(
+        &self,
+        cx: &Context,
+        variables: &Map<String, Value>,
+    ) -> Result<(), Error> {
+        self.0
+            .values()
+            .filter(|used| used.target.to_string().contains("stageVariables"))
+            .try_for_each(|used| authorize_pass(cx, &with_variables(&used.role, variables)))
+    }
+}
+
+/// Checks that the caller may pass a role to API Gateway.
+///
+/// # Errors
+/// The caller's policies do not allow it.
+pub fn authorize_pass(cx: &Context, role: &str) -> Result<(), Error> {
+    cx.permissions.ask(&Question {
+        context: &[("iam:passedtoservice", PRINCIPAL)],
+        ..Question::new("iam:PassRole", role)
+    })
+}
+
+/// Returns the context of a role that trusts API Gateway.
+///
+/// # Errors
+/// The role does not exist, or does not trust API Gateway.
+pub fn assume_role(cx: &Context, role: &str) -> Result<Context, Failure> {
+    let is_trusted = cx.platform.is_trusted(cx.account(), role, PRINCIPAL);
+    let identity = is_trusted.then(|| cx.platform.identity(cx.account(), role));
+    let (caller, permissions) = identity.flatten().ok_or_else(|| {
+        let text = format!("API Gateway may not assume the role {role}.");
+        Failure::new("AccessDeniedException", text, 403)
+    })?;
+    Ok(Context {
+        caller,
+        permissions,
+        ..cx.clone()
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use hearth_aws_protocol::codes;
+    use hearth_kit::{Memory, Permissions};
+    use serde_json::json;
+
+    use super::*;
+
+    /// Returns a caller that may pass the role `mine` to API Gateway, and no other role.
+    fn narrow_caller() -> Context {
+        let mut cx = Memory::new(1).context(&"123456789012".parse().unwrap());
+        cx.permissions = Permissions::decided_by(|question: &Question<'_>| {
+            let is_allowed = (question.action, question.resource) == ("iam:PassRole", "mine")
+                && question.context == [("iam:passedtoservice", PRINCIPAL)];
+            is_allowed
+                .then_some(())
+                .ok_or_else(|| Error::new(codes::ACCESS_DENIED, "no"))
+        });
+        cx
+    }
+
+    fn uses(parts: &Value) -> RoleUses {
+        let mut uses = RoleUses::default();
+        for (key, members) in parts.as_object().unwrap() {
+            uses.add(key.clone(), members.as_object().unwrap());
+        }
+        uses
+    }
+
+    #[test]
+    fn a_new_role_or_a_new_target_needs_pass_role() {
+        let old = json!({"credentials": "admin", "uri": "a"});
+        let before = uses(&json!({"1": old}));
+        let with = |member: &str, value: &str| {
+            let mut part = old.clone();
+            part[member] = value.into();
+            json!({"1": part})
+        };
+        for (after, is_allowed) in [
+            (json!({"1": old, "2": {"uri": "b"}}), true),
+            (with("timeoutInMillis", "50"), true),
+            (with("credentials", "mine"), true),
+            (with("credentials", CALLER_CREDENTIALS), true),
+            (json!({"1": old, "2": old}), false),
+            (with("uri", "b"), false),
+            (with("requestTemplates", "b"), false),
+            (with("credentials", "admin${stageVariables.:user/}"), false),
+            (with("credentials", "mine${stageVariables.x}"), false),
+            (with("credentials", "arn:aws:iam::1:user/admin"), false),
+            (json!({"2": {"AuthorizerCredentialsArn": "admin"}}), false),
+        ] {
+            let result = uses(&after).authorize_changes(&narrow_caller(), &before);
+            assert_eq!(result.is_ok(), is_allowed, "{after}");
+        }
+    }
+
+    #[test]
+    fn variables_of_a_role_or_its_target_need_pass_role() {
+        let variables = json!({"a": "mine", "b": "admin"});
+        for (role, uri, is_allowed) in [
+            ("admin", "fixed", true),
+            ("${stageVariables.a}", "fixed", true),
+            ("${stageVariables.b}", "fixed", false),
+            ("mine", "${stageVariables.b}", true),
+            ("admin", "${stageVariables.a}", false),
+        ] {
+            let uses = uses(&json!({"1": {"credentials": role, "uri": uri}}));
+            let result = uses.authorize_variables(&narrow_caller(), variables.as_object().unwrap());
+            assert_eq!(result.is_ok(), is_allowed, "{role} {uri}");
+        }
+    }
+}
