@@ -186,9 +186,7 @@ pub async fn start(options: Options, seams: Seams) -> Result<Gateway, StartError
     .spawn(admin, &shutdown);
     let advertised = Some(options.advertise.clone()).filter(|address| !address.is_empty());
     let address = advertised.unwrap_or_else(|| addr.to_string());
-    if let Some(web) = app.parts.get::<web::Web>() {
-        web.set_address(address.clone());
-    }
+    web::Web::of(&app).set_address(address.clone(), [addr, admin_addr]);
     routing.follow(address, &health, &shutdown);
     own::connect(&app);
     support::connect(&app);
@@ -241,7 +239,10 @@ struct Node<'a> {
 
 /// Returns the names that no account may have.
 fn own_names(options: &Options) -> ClusterNames {
+    let issuer = reqwest::Url::parse(&options.iam.issuer).ok();
+    let issuer = issuer.and_then(|url| url.host_str().map(str::to_owned));
     let named = [&options.advertise, &options.url_domain].into_iter();
+    let named = named.chain(&issuer);
     let names = named.chain(&options.names).filter(|name| !name.is_empty());
     ClusterNames(names.cloned().collect())
 }
@@ -334,7 +335,7 @@ fn billing(options: &Options, root: &AccountId) -> Result<Arc<Billing>, StartErr
 /// Returns the parts that come from the options alone.
 fn parts(options: &Options) -> Parts {
     let parts = Parts::default()
-        .with(Arc::new(web::Web::new(options.apis_reach_private)))
+        .with(Arc::new(web::Web::new(options)))
         .with(Arc::new(http::sockets::Places::new(options)))
         .with(Arc::new(own_names(options)));
     match hearth_ecr::Images::new(&options.registries) {

@@ -14,6 +14,8 @@ use hearth_registry::{RegistryOptions, RegistryOptionsError};
 use hearth_routing::{BrokerOptions, EventOptions};
 use serde::{Deserialize, Serialize};
 
+use crate::web::Network;
+
 /// The authentication of callers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -83,8 +85,12 @@ pub struct Options {
     pub url_domain: String,
     /// Whether requests at URLs need `lambda:InvokeFunction` as well as `lambda:InvokeFunctionUrl`.
     pub url_needs_invoke: bool,
-    /// Whether APIs may send requests to private addresses: to issuers of tokens, and to the
-    /// servers behind the APIs.
+    /// The networks that requests for tenants may reach: `public`, `private` or an address range.
+    /// The cluster's own ports and link-local addresses are always denied.
+    pub outbound_networks: Vec<String>,
+    /// More servers that are always denied, each as `host:port`.
+    pub outbound_denied: Vec<String>,
+    /// Whether `private` is added to `outbound_networks`, and mappings may name any Kafka server.
     pub apis_reach_private: bool,
     /// The header timeout: the longest time for a request's head.
     pub header_timeout: HumanDuration,
@@ -156,6 +162,8 @@ impl Default for Options {
             secret_access_key: Secret::default(),
             url_domain: String::new(),
             url_needs_invoke: false,
+            outbound_networks: vec!["public".to_owned()],
+            outbound_denied: Vec::new(),
             apis_reach_private: false,
             s3_events_token: Secret::default(),
             header_timeout: HumanDuration::from_secs(10),
@@ -217,8 +225,13 @@ url_domain = ""
 # Whether policies have to allow requests at URLs of functions both lambda:InvokeFunctionUrl and lambda:InvokeFunction, as AWS demands of
 # URLs made since October 2025; else the first is enough. Default false.
 url_needs_invoke = false
-# Whether APIs of API Gateway may send requests to private addresses, such as loopback and 10.0.0.0/8. Servers behind APIs may be there.
-# If this is true, every user with permission to make an API reaches these addresses. Default false.
+# The networks that requests to tenants' URLs may reach: HTTP integrations, token issuers, subscriptions and API destinations. An entry is
+# "public", "private" (all other addresses, including loopback) or a range such as "10.1.0.0/16". The ports of nodes, the private servers of
+# [endpoints] and link-local addresses are always denied. Default ["public"].
+outbound_networks = ["public"]
+# More servers that are always denied, each as host:port. Default none.
+outbound_denied = []
+# Whether "private" is added to outbound_networks, and event source mappings may name any Kafka server. Default false.
 apis_reach_private = false
 # Token with which the server of endpoints.s3 reports writes that do not come through Hearth: its webhook sends them to
 # /_hearth/s3-events of a gateway. Default "": no reports are taken.
@@ -332,6 +345,12 @@ pub enum OptionsError {
     /// A limit of zero allows no requests.
     #[error("{0} must be at least 1")]
     Zero(&'static str),
+    /// An entry of `outbound_networks` is invalid.
+    #[error("outbound_networks: {0:?} is not \"public\", \"private\" or an address range")]
+    Network(String),
+    /// An entry of `outbound_denied` is invalid.
+    #[error("outbound_denied: {0:?} is not host:port")]
+    Denied(String),
     /// A registry is invalid.
     #[error(transparent)]
     Registries(RegistryOptionsError),
@@ -364,6 +383,14 @@ impl Options {
         let issuer = &self.iam.issuer;
         if let Some(mistake) = issuer_mistake(issuer).filter(|_| !issuer.is_empty()) {
             return Err(OptionsError::Issuer(mistake));
+        }
+        let mut networks = self.outbound_networks.iter();
+        if let Some(invalid) = networks.find(|one| one.parse::<Network>().is_err()) {
+            return Err(OptionsError::Network(invalid.clone()));
+        }
+        let port = |server: &str| server.rsplit_once(':')?.1.parse::<u16>().ok();
+        if let Some(invalid) = self.outbound_denied.iter().find(|one| port(one).is_none()) {
+            return Err(OptionsError::Denied(invalid.clone()));
         }
         self.endpoints.validate().map_err(OptionsError::Endpoints)?;
         self.registries

@@ -366,20 +366,19 @@ impl Platform for App {
         if let Some(answer) = hearth_cognito_idp::issued(&self.services.mirror, &parts) {
             return Ok(answer);
         }
-        let request = http::Request::from_parts(parts, body);
-        match self.parts.get::<Web>() {
-            Some(web) => web.fetch(request).await,
-            None => Err(Failure::new(
-                "NotConfigured",
-                "The gateway has no client.",
-                501,
-            )),
+        // The cluster's own issuer may be at a node's port, which the client does not connect to.
+        let issuer = format!("{}/.well-known/", self.options.iam.issuer);
+        if parts.uri.to_string().starts_with(&issuer)
+            && let Some(document) = self.iam.discovery.answer(&parts)
+        {
+            return Ok(document);
         }
+        let request = http::Request::from_parts(parts, body);
+        Web::ready(self).await?.fetch(request).await
     }
 
     fn address(&self) -> String {
-        let web = self.parts.get::<Web>();
-        web.map(Web::address).unwrap_or_default()
+        Web::of(self).address()
     }
 
     async fn relay(
@@ -387,14 +386,7 @@ impl Platform for App {
         gateway: &str,
         request: http::Request<Bytes>,
     ) -> std::result::Result<http::Response<Bytes>, Failure> {
-        match self.parts.get::<Web>() {
-            Some(web) => web.relay(gateway, request).await,
-            None => Err(Failure::new(
-                "NotConfigured",
-                "The gateway has no client.",
-                501,
-            )),
-        }
+        Web::of(self).relay(gateway, request).await
     }
 
     fn signer(

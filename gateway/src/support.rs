@@ -12,6 +12,7 @@ use tracing::warn;
 
 use crate::app::App;
 use crate::platform;
+use crate::web::Web;
 
 #[derive(Debug)]
 struct OfGateway {
@@ -67,6 +68,17 @@ impl SourceSupport for OfGateway {
 
     fn brokers(&self) -> &Brokers {
         &self.brokers
+    }
+
+    async fn check_servers(&self, servers: &[String]) -> Result<(), String> {
+        let app = self.app.upgrade().ok_or("the gateway ends")?;
+        let checked = async {
+            Web::ready(&app)
+                .await?
+                .check_servers(servers.to_vec())
+                .await
+        };
+        checked.await.map_err(|failure| failure.message)
     }
 
     async fn secret(&self, account: &AccountId, role: &str, arn: &str) -> Result<String, String> {

@@ -21,6 +21,10 @@ use crate::metrics::{CONTENT_TYPE, Metrics};
 use crate::net::{NetListener, NetStream};
 use crate::shutdown::Shutdown;
 
+/// The header `Server` of all responses. A gateway discards a response with it instead of giving it
+/// to a tenant, because gateways do not know the admin ports of other nodes.
+pub const SERVER: &str = "hearth-admin";
+
 /// The most connections served at a time: probes and a few scrapers. More connections wait in the
 /// kernel's queue.
 const MAX_CONNECTIONS: usize = 64;
@@ -133,10 +137,13 @@ fn response(
 ) -> Response<Full<Bytes>> {
     let mut response = Response::new(Full::new(body.into()));
     *response.status_mut() = status;
-    response.headers_mut().insert(
-        header::CONTENT_TYPE,
-        header::HeaderValue::from_static(content_type),
-    );
+    for (name, value) in [
+        (header::CONTENT_TYPE, content_type),
+        (header::SERVER, SERVER),
+    ] {
+        let value = header::HeaderValue::from_static(value);
+        response.headers_mut().insert(name, value);
+    }
     response
 }
 
@@ -187,6 +194,7 @@ mod tests {
         assert!(unready.contains("not yet received"));
         assert!(fetch(addr, "/healthz").await.starts_with("HTTP/1.1 200"));
         assert!(fetch(addr, "/metrics").await.contains("hearth_build_info"));
+        assert!(fetch(addr, "/metrics").await.contains(SERVER));
         assert!(fetch(addr, "/other").await.starts_with("HTTP/1.1 404"));
     }
 

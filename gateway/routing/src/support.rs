@@ -42,6 +42,12 @@ pub trait SourceSupport: Debug + Send + Sync {
     /// Returns the message brokers that the gateway may reach.
     fn brokers(&self) -> &Brokers;
 
+    /// Checks that no `host:port` name leads to a port of the cluster or to a link-local address.
+    ///
+    /// # Errors
+    /// The reason, for the account.
+    async fn check_servers(&self, servers: &[String]) -> Result<(), String>;
+
     /// Returns the text of a secret, with the permissions of a role.
     ///
     /// # Errors

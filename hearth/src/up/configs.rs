@@ -157,6 +157,7 @@ pub(crate) fn gateway(
     node: &Node,
     credentials: Option<&Credentials>,
 ) -> anyhow::Result<hearth_gateway::Options> {
+    let ports = cluster.nodes.iter().flat_map(|n| [n.addr, n.admin_addr]);
     let mut options = hearth_gateway::Options {
         node_id: node.id,
         cluster_id: cluster.cluster_id.clone(),
@@ -174,6 +175,7 @@ pub(crate) fn gateway(
         drain_grace: HumanDuration::from_secs(1),
         // Servers of a developer are on the same machine.
         apis_reach_private: true,
+        outbound_denied: ports.map(|addr| addr.to_string()).collect(),
         shutdown_timeout: FINISH,
         tls: tls(args, node),
         telemetry: telemetry(args, node),

@@ -56,6 +56,8 @@ pub(super) enum TopicError {
     #[error("Hearth does not know the login {0} of Apache Kafka.")]
     NoLogin(String),
     #[error("{0}")]
+    Denied(String),
+    #[error("{0}")]
     Access(#[from] AccessError),
     #[error("Provided certificate or private key is invalid. {0}")]
     Tls(#[from] rustls::Error),
@@ -291,6 +293,10 @@ impl Topic {
 
     /// Connects to the cluster. A connection with any secret is encrypted, as at AWS.
     async fn connect(&self, secrets: Secrets<'_>) -> Result<Client, TopicError> {
+        if let Some(support) = secrets.events.support.get() {
+            let checked = support.check_servers(&self.rules.servers).await;
+            checked.map_err(TopicError::Denied)?;
+        }
         let backoff = BackoffConfig {
             deadline: Some(RETRY),
             ..BackoffConfig::default()

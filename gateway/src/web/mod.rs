@@ -1,0 +1,279 @@
+//! The one HTTP client for URLs that tenants choose: integrations of APIs, token issuers,
+//! subscriptions and API destinations. `filter` decides about each address after name resolution,
+//! and `internal` finds the cluster's own ports. This module also relays requests to other gateways.
+
+mod filter;
+mod internal;
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, SocketAddr, UdpSocket};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::Duration;
+
+use bytes::Bytes;
+use hearth_kit::Failure;
+use hearth_node::admin;
+use http::header::SERVER;
+use http::{Request, Response};
+use http_body_util::{BodyExt as _, Limited};
+use reqwest::dns::{Addrs, Name, Resolve, Resolving};
+use reqwest::redirect::Policy;
+use reqwest::{Client, ClientBuilder};
+use tokio::sync::OnceCell;
+
+use self::filter::Filter;
+pub(crate) use self::filter::Network;
+use crate::app::App;
+use crate::options::Options;
+
+/// The largest response that is read: "Payload size: 10 MB", of API Gateway's quotas.
+const RESPONSE_MAX_BYTES: usize = 10 << 20;
+/// The longest time for a whole response. No integration of an API takes longer.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// The most connection pools that are kept.
+const CLIENTS_MAX: usize = 16;
+const DENIED: &str = "The gateway may not connect to this address.";
+
+/// The outbound client of a gateway.
+#[derive(Debug, Default)]
+pub(crate) struct Web {
+    filter: Arc<Mutex<Filter>>,
+    /// Set when the filter has the cluster's ports.
+    watching: OnceCell<()>,
+    /// The clients by port. A resolver does not learn the port of a request, so each internal port
+    /// has its own client, and all other ports share that of port 0. They are created on demand,
+    /// because reading the system's certificates takes time.
+    clients: Mutex<BTreeMap<u16, Client>>,
+    /// The client for other gateways.
+    relay_client: OnceLock<Client>,
+    /// The address by which other gateways reach this one, and the ports that this one listens on.
+    own: OnceLock<(String, [SocketAddr; 2])>,
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Web {
+    pub(crate) fn new(options: &Options) -> Self {
+        // `Options::validate` has rejected invalid entries.
+        let listed = options.outbound_networks.iter().flat_map(|one| one.parse());
+        let private = options.apis_reach_private.then_some(Network::Private);
+        let web = Self::default();
+        lock(&web.filter).networks = listed.chain(private).collect();
+        web
+    }
+
+    /// Returns the client of a gateway.
+    pub(crate) fn of(app: &App) -> &Self {
+        let web = app.parts.get::<Self>();
+        web.expect("a gateway is created with its outbound client")
+    }
+
+    /// Returns the client of a gateway when its filter has the cluster's ports.
+    pub(crate) async fn ready(app: &App) -> Result<&Self, Failure> {
+        let stopping = || Failure::new("ServiceUnavailable", "The gateway is stopping.", 503);
+        let (web, owned) = (Self::of(app), app.me.upgrade().ok_or_else(stopping)?);
+        let watch = || Box::pin(internal::watch(owned));
+        web.watching.get_or_init(watch).await;
+        Ok(web)
+    }
+
+    /// Records the address by which other gateways reach this one, and the ports that it listens on.
+    pub(crate) fn set_address(&self, address: String, ports: [SocketAddr; 2]) {
+        // The gateway listens at the same addresses from its start to its end.
+        let _ = self.own.set((address, ports));
+    }
+
+    /// Returns that address. It is empty until the gateway listens.
+    pub(crate) fn address(&self) -> String {
+        let address = self.own.get().map(|(address, _)| address.clone());
+        address.unwrap_or_default()
+    }
+
+    fn set_internal(&self, mut internal: Vec<SocketAddr>) {
+        internal.extend(self.own.get().into_iter().flat_map(|(_, ports)| *ports));
+        lock(&self.filter).internal = internal;
+    }
+
+    /// Forwards a client's request to another gateway. The request keeps its `Host` header, because
+    /// the client's signature contains it.
+    pub(crate) async fn relay(
+        &self,
+        gateway: &str,
+        request: Request<Bytes>,
+    ) -> Result<Response<Bytes>, Failure> {
+        let client = match self.relay_client.get() {
+            Some(client) => client,
+            None => {
+                let client = builder().build().map_err(unreachable)?;
+                self.relay_client.get_or_init(|| client)
+            }
+        };
+        let (mut parts, body) = request.into_parts();
+        let path = parts.uri.path_and_query().map_or("/", |path| path.as_str());
+        let uri = format!("http://{gateway}{path}").parse();
+        parts.uri = uri.map_err(|_| Failure::new("BadGateway", "The address is invalid.", 502))?;
+        let request = reqwest::Request::try_from(Request::from_parts(parts, body));
+        send(client, request.map_err(unreachable)?).await
+    }
+
+    fn client(&self, port: u16) -> Result<Client, Failure> {
+        let has_port = |server: &SocketAddr| server.port() == port;
+        let is_internal = lock(&self.filter).internal.iter().any(has_port);
+        let port = if is_internal { port } else { 0 };
+        if let Some(client) = lock(&self.clients).get(&port) {
+            return Ok(client.clone());
+        }
+        let filter = Arc::clone(&self.filter);
+        let client = builder().dns_resolver(FilteringResolver { filter, port });
+        let client = client.build().map_err(unreachable)?;
+        let mut clients = lock(&self.clients);
+        if clients.len() >= CLIENTS_MAX {
+            clients.pop_last();
+        }
+        Ok(clients.entry(port).or_insert(client).clone())
+    }
+
+    /// Sends a request and reads the response. A response with an error status is returned as it is.
+    pub(crate) async fn fetch(&self, request: Request<Bytes>) -> Result<Response<Bytes>, Failure> {
+        let denied = || Failure::new("AccessDenied", DENIED, 403);
+        let request = reqwest::Request::try_from(request).map_err(unreachable)?;
+        let port = request.url().port_or_known_default().ok_or_else(denied)?;
+        // The resolver is not asked about an IP address. `http://2130706433` has become `127.0.0.1`.
+        let host = request.url().host_str().unwrap_or_default();
+        if let Ok(address) = host.trim_matches(['[', ']']).parse()
+            && !lock(&self.filter).allows(SocketAddr::new(address, port), is_local)
+        {
+            return Err(denied());
+        }
+        let response = send(&self.client(port)?, request).await?;
+        // The filter does not know an admin port of another node that has no default number.
+        match response.headers().get(SERVER) {
+            Some(server) if server == admin::SERVER => Err(denied()),
+            Some(_) | None => Ok(response),
+        }
+    }
+
+    /// Rejects `host:port` names of another protocol than HTTP if one of their addresses is denied in
+    /// every network.
+    pub(crate) async fn check_servers(&self, servers: Vec<String>) -> Result<(), Failure> {
+        let addresses = internal::resolve(servers).await;
+        let is_denied = |address| lock(&self.filter).always_denies(address, is_local);
+        match addresses.into_iter().any(is_denied) {
+            true => Err(Failure::new("AccessDenied", DENIED, 403)),
+            false => Ok(()),
+        }
+    }
+}
+
+/// Whether this machine has an address. Only such an address can be bound.
+fn is_local(address: IpAddr) -> bool {
+    let bound = UdpSocket::bind((address, 0));
+    !bound.is_err_and(|error| error.kind() == std::io::ErrorKind::AddrNotAvailable)
+}
+
+/// Returns a client that connects only to the host of a URL. A proxy or a redirect would bypass the
+/// filter. Clients of an API get the redirect, as from AWS.
+fn builder() -> ClientBuilder {
+    Client::builder()
+        .connect_timeout(CONNECT_TIMEOUT)
+        .timeout(RESPONSE_TIMEOUT)
+        .no_proxy()
+        .redirect(Policy::none())
+}
+
+/// Sends a request, and reads the whole response.
+async fn send(client: &Client, request: reqwest::Request) -> Result<Response<Bytes>, Failure> {
+    let response = client.execute(request).await.map_err(unreachable)?;
+    let response: Response<reqwest::Body> = response.into();
+    let (parts, body) = response.into_parts();
+    let read = Limited::new(body, RESPONSE_MAX_BYTES).collect().await;
+    let read = read.map_err(|error| Failure::new("BadGateway", error.to_string(), 502))?;
+    Ok(Response::from_parts(parts, read.to_bytes()))
+}
+
+fn unreachable(error: reqwest::Error) -> Failure {
+    Failure::new("BadGateway", error.without_url().to_string(), 502)
+}
+
+/// The resolver that returns only allowed addresses. The connection uses the addresses that were
+/// checked, so a name cannot change its address in between.
+struct FilteringResolver {
+    filter: Arc<Mutex<Filter>>,
+    port: u16,
+}
+
+impl Resolve for FilteringResolver {
+    fn resolve(&self, name: Name) -> Resolving {
+        let (filter, port) = (Arc::clone(&self.filter), self.port);
+        Box::pin(async move {
+            let found = tokio::net::lookup_host((name.as_str(), port)).await?;
+            let allowed = found.filter(|address| lock(&filter).allows(*address, is_local));
+            let allowed: Vec<SocketAddr> = allowed.collect();
+            if allowed.is_empty() {
+                return Err(DENIED.into());
+            }
+            Ok(Box::new(allowed.into_iter()) as Addrs)
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+    use tokio::net::TcpListener;
+
+    use super::*;
+
+    /// Numbers are addresses too: 2130706433 is 127.0.0.1.
+    const LOOPBACK: [&str; 6] = [
+        "127.0.0.1",
+        "2130706433",
+        "0x7f.1",
+        "0177.0.0.1",
+        "[::ffff:127.0.0.1]",
+        "localhost",
+    ];
+
+    async fn serve(listener: TcpListener) {
+        while let Ok((mut stream, _)) = listener.accept().await {
+            let mut head = [0; 1024];
+            let read = stream.read(&mut head).await.unwrap();
+            let is_admin = head[..read].starts_with(b"GET /admin");
+            let server = if is_admin { admin::SERVER } else { "other" };
+            let response =
+                format!("HTTP/1.1 204 OK\r\nconnection: close\r\nserver: {server}\r\n\r\n");
+            stream.write_all(response.as_bytes()).await.unwrap();
+        }
+    }
+
+    #[tokio::test]
+    async fn no_spelling_of_a_denied_address_is_connected_to() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        let server = tokio::spawn(serve(listener));
+        let reaches = async |web: &Web, host: &str, path: &str| {
+            let request = Request::get(format!("http://{host}:{}{path}", address.port()));
+            web.fetch(request.body(Bytes::new()).unwrap()).await.is_ok()
+        };
+        let public = Web::new(&Options::default());
+        let private = Web::new(&Options {
+            apis_reach_private: true,
+            ..Options::default()
+        });
+        assert!(reaches(&private, "localhost", "/").await);
+        assert!(reaches(&private, "2130706433", "/").await);
+        assert!(!reaches(&private, "0.0.0.0", "/").await);
+        assert!(!reaches(&private, "localhost", "/admin").await);
+        private.set_internal(vec![address]);
+        for host in LOOPBACK {
+            assert!(!reaches(&public, host, "/").await, "{host}");
+            assert!(!reaches(&private, host, "/").await, "{host}");
+        }
+        let servers = vec![format!("localhost:{}", address.port())];
+        assert!(private.check_servers(servers).await.is_err());
+        server.abort();
+    }
+}
