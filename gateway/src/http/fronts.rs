@@ -19,7 +19,7 @@ use super::audit::Seen;
 use super::body::{self, Limits};
 use super::service::{Client, Handled, ResponseBody, full};
 use super::url::without_forbidden_body;
-use super::{invoke, origin, sockets, trace, url};
+use super::{domains, invoke, origin, sockets, trace, url};
 use crate::app::App;
 use crate::platform;
 
@@ -29,11 +29,11 @@ const BODY_MAX_BYTES: usize = 10 << 20;
 
 /// Returns the service with the address of a request, and the address's owner. A request that is signed
 /// for another service is never one for an API, whatever domains accounts have.
-pub(super) fn of<'a>(app: &'a App, parts: &Parts) -> Option<(&'a Arc<Service>, AccountId)> {
+pub(super) fn of<'a>(app: &'a App, parts: &mut Parts) -> Option<(&'a Arc<Service>, AccountId)> {
     if is_invocation(parts) {
         return None;
     }
-    let found = app.services.at_front(parts)?;
+    let found = domains::route(app, parts)?;
     let signed = sigv4::claimed_service(parts);
     signed
         .is_none_or(|service| service == "execute-api")
@@ -120,6 +120,9 @@ pub(super) async fn handle(
             return refused(status, "Request Too Long", !is_read);
         }
     };
+    if domains::is_query_call(app, &parts, &sent) {
+        return refused(StatusCode::FORBIDDEN, "Forbidden", false);
+    }
     let asked = Asked {
         id: request_id.to_owned(),
         origin: origin::of(&parts),

@@ -4,6 +4,7 @@
 //!   URL, and `grpc` those of a gRPC call.
 //! - `reported` takes the reports of an S3 server about writes.
 //! - `outside` passes requests on to servers outside, and `fronts` serves the addresses of services.
+//! - `domains` decides which requests a custom domain receives.
 //! - `sockets` has the WebSockets at these addresses.
 //! - `body` reads bodies within their limits.
 //! - `cors` allows calls from web pages.
@@ -17,6 +18,7 @@ mod body;
 mod cors;
 pub(crate) mod counted;
 pub(crate) mod discovery;
+mod domains;
 mod exchanges;
 mod fronts;
 mod grpc;

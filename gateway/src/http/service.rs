@@ -90,8 +90,9 @@ pub(super) async fn serve(
     }
     exchange.count(&app.admission.metrics.in_flight);
     let request_id = app.seams.random.uuid();
-    let (parts, body) = request.into_parts();
-    let front = at_url.is_none().then(|| fronts::of(&app, &parts)).flatten();
+    let (mut parts, body) = request.into_parts();
+    let front = at_url.is_none().then(|| fronts::of(&app, &mut parts));
+    let front = front.flatten();
     let request = Request::from_parts(parts, body);
     let memory = match &at_url {
         // This memory holds the bodies from unauthenticated clients, and the answers that they do

@@ -62,16 +62,18 @@ pub(crate) fn place(mirror: &Mirror, parts: &Parts) -> Option<Place> {
     let host = host
         .rsplit_once(':')
         .map_or(host.as_str(), |(host, _)| host);
-    let (label, rest) = host.split_once('.')?;
+    let host = host.trim_end_matches('.');
     // A name without a dot is a label, and never a host. So no account gets those of the cluster.
-    if let Some(place) = found(host, path, String::new()) {
-        return Some(place);
-    }
-    let region = rest.strip_prefix("auth.")?;
-    let place = found(label, path, String::new())?;
-    let (own, _) = place.pool.split_once('_')?;
-    let rest = region.strip_prefix(own)?;
-    (rest.is_empty() || rest.starts_with('.')).then_some(place)
+    let (label, rest) = host.split_once('.')?;
+    let by_prefix = || {
+        let region = rest.strip_prefix("auth.")?;
+        let place = found(label, path, String::new())?;
+        let (own, _) = place.pool.split_once('_')?;
+        let rest = region.strip_prefix(own)?;
+        (rest.is_empty() || rest.starts_with('.')).then_some(place)
+    };
+    // The prefix comes first, so that no custom domain takes the sign-ins of another pool.
+    by_prefix().or_else(|| found(host, path, String::new()))
 }
 
 /// Writes a text into a page.

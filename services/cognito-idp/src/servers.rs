@@ -174,7 +174,14 @@ pub(crate) async fn create_user_pool_domain(
     // APIs have domains of their own, and would get the passwords of the users.
     let kinds = [Domain::KIND, "apigateway/domain", "apigatewayv2/domain"];
     let is_taken = |kind: &&str| cx.platform.mirror().owner(kind, &domain).is_some();
-    if kinds.iter().any(is_taken) {
+    // An exact name takes precedence over a wildcard, so it would take the wildcard's requests.
+    let wildcard = domain.split_once('.').map(|(_, rest)| format!("*.{rest}"));
+    let is_covered = |kind: &&str| {
+        let owner = |name: &String| cx.platform.mirror().owner(kind, name);
+        let owner = wildcard.as_ref().and_then(owner);
+        owner.is_some_and(|owner| owner != *cx.account())
+    };
+    if kinds.iter().any(|kind| is_taken(kind) || is_covered(kind)) {
         return Err(invalid("Domain already associated with another user pool."));
     }
     if is_custom && cx.is_of_cluster(&domain) {

@@ -1,0 +1,211 @@
+//! The requests that a tenant's custom domain receives.
+//!
+//! Creating a domain needs no proof of ownership, and the gateway may not know every name by which
+//! clients reach the cluster. So a request that has the form of one to the cluster never goes to a
+//! custom domain, whatever its host is.
+
+use std::sync::Arc;
+
+use hearth_aws_protocol::sigv4;
+use hearth_core::ids::AccountId;
+use hearth_kit::{ClusterNames, Mirror, Service};
+use http::header::{AUTHORIZATION, CONTENT_TYPE, HOST};
+use http::request::Parts;
+use http::uri::{Authority, Uri};
+use http::{Method, Request};
+
+use super::cors;
+use crate::app::App;
+
+const USER_POOLS: &str = "cognitoidentityprovider";
+/// The kinds of documents that hold custom domains, and the services that serve them.
+const KINDS: [(&str, &str); 3] = [
+    ("apigateway/domain", "apigateway"),
+    ("apigatewayv2/domain", "apigatewayv2"),
+    ("cognito/domain", USER_POOLS),
+];
+/// The paths that the cluster serves at every host.
+const CLUSTER_PATHS: [&str; 2] = ["/_aws/", "/_hearth/"];
+/// The headers that name an operation or a protocol of AWS.
+const AWS_HEADERS: [&str; 2] = ["x-amz-target", "smithy-protocol"];
+/// The domains of AWS. Clients that keep AWS's host names may be directed to the cluster.
+const AWS_DOMAINS: [&str; 4] = [
+    ".amazonaws.com",
+    ".amazoncognito.com",
+    ".api.aws",
+    ".on.aws",
+];
+
+/// The mark of a request that was routed by a custom domain.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct AtCustomDomain;
+
+/// Finds the service and the account that serve a request at a front.
+pub(super) fn route<'a>(app: &'a App, parts: &mut Parts) -> Option<(&'a Arc<Service>, AccountId)> {
+    let services = &app.services;
+    let mut hosts = hosts(parts);
+    let found = hosts.find_map(|host| Some((domain_service(&services.mirror, &host)?, host)));
+    drop(hosts);
+    let Some((service, host)) = found else {
+        return services.at_front(parts);
+    };
+    // Fronts that recognize a request by its path or its headers come first.
+    if let Some(found) = services.at_front(&without_host(parts)) {
+        return Some(found);
+    }
+    let ask = |service: &str, parts: &Parts| {
+        let service = services.of_client(service)?;
+        Some((service, (service.front()?.owner)(&services.mirror, parts)?))
+    };
+    match *host.split('.').collect::<Vec<_>>() {
+        // The services read these hosts as the names of APIs and user pools, not as custom domains.
+        [_, "execute-api", _, ..] => {
+            return ask("apigateway", parts).or_else(|| ask("apigatewayv2", parts));
+        }
+        [_, "auth", region, ..] if region == app.options.region => return ask(USER_POOLS, parts),
+        _ => {}
+    }
+    let names = app.parts.get::<ClusterNames>();
+    let names = names.map_or(&[][..], |names| &names.0);
+    if is_cluster_host(&host, names) || is_cluster_request(parts) {
+        return None;
+    }
+    parts.extensions.insert(AtCustomDomain);
+    ask(service, parts)
+}
+
+/// Returns the host names of a request: that of its header, and that of its URI.
+fn hosts(parts: &Parts) -> impl Iterator<Item = String> {
+    let header = parts.headers.get(HOST).and_then(|host| host.to_str().ok());
+    let authority = parts.uri.authority().map(Authority::as_str);
+    header.into_iter().chain(authority).map(host_name)
+}
+
+/// Returns the host of a URL or of `host:port`, in lower case and without a trailing dot.
+fn host_name(address: &str) -> String {
+    let rest = address.split_once("://").map_or(address, |(_, rest)| rest);
+    let name = rest.split([':', '/']).next().unwrap_or(rest);
+    name.trim_end_matches('.').to_ascii_lowercase()
+}
+
+/// Returns the service that has a host as a custom domain. An exact name of any service takes
+/// precedence over a wildcard.
+fn domain_service(mirror: &Mirror, host: &str) -> Option<&'static str> {
+    let find = |name: &str| {
+        let mut kinds = KINDS.iter();
+        let found = kinds.find(|(kind, _)| mirror.owner(kind, name).is_some());
+        found.map(|(_, service)| *service)
+    };
+    find(host).or_else(|| find(&format!("*.{}", host.split_once('.')?.1)))
+}
+
+fn without_host(parts: &Parts) -> Parts {
+    let (mut copy, ()) = Request::new(()).into_parts();
+    copy.method = parts.method.clone();
+    let target = parts.uri.path_and_query().cloned();
+    copy.uri = target.map(Uri::from).unwrap_or_default();
+    copy.headers = parts.headers.clone();
+    copy.headers.remove(HOST);
+    copy
+}
+
+/// Whether a host is known to be the cluster's. A domain may be older than the option that names it.
+fn is_cluster_host(host: &str, names: &[String]) -> bool {
+    !host.contains('.')
+        || host.parse::<std::net::IpAddr>().is_ok()
+        || AWS_DOMAINS.iter().any(|domain| host.ends_with(domain))
+        || names.iter().any(|name| host_name(name) == host)
+}
+
+/// Whether the head of a request shows that it is for an API of AWS or for the cluster itself.
+fn is_cluster_request(parts: &Parts) -> bool {
+    let (path, query) = (parts.uri.path(), parts.uri.query().unwrap_or_default());
+    let authorization = parts.headers.get(AUTHORIZATION);
+    // Presigned S3 URLs of boto3 have signature version 2.
+    let is_version_2 = query
+        .split('&')
+        .any(|pair| pair.starts_with("AWSAccessKeyId="))
+        || authorization.is_some_and(|value| value.as_bytes().starts_with(b"AWS "));
+    is_version_2
+        || sigv4::claimed_service(parts).is_some_and(|service| service != "execute-api")
+        || AWS_HEADERS
+            .iter()
+            .any(|name| parts.headers.contains_key(*name))
+        || CLUSTER_PATHS.iter().any(|prefix| path.starts_with(prefix))
+        || hearth_lambda::route(parts).is_ok()
+        || cors::preflight(parts).is_some()
+}
+
+/// Whether a request at a custom domain is an unsigned call of AWS's query protocol, such as
+/// `AssumeRoleWithWebIdentity`. Only its parameters show that.
+pub(super) fn is_query_call(app: &App, parts: &Parts, body: &[u8]) -> bool {
+    if parts.extensions.get::<AtCustomDomain>().is_none() || parts.uri.path() != "/" {
+        return false;
+    }
+    let kind = parts.headers.get(CONTENT_TYPE);
+    let is_form = kind.is_some_and(|kind| kind.as_bytes().starts_with(b"application/x-www-form"));
+    let form = match parts.method == Method::POST && is_form {
+        true => body,
+        false => parts.uri.query().unwrap_or_default().as_bytes(),
+    };
+    // The form may be large, and is not parsed.
+    let field = |name: &str| {
+        let mut pairs = form.split(|byte| *byte == b'&');
+        pairs.find(|pair| pair.starts_with(name.as_bytes()) && pair.len() < 100)
+    };
+    let version = field("Version=").filter(|_| field("Action=").is_some());
+    version.is_some_and(|version| app.services.of_form(version).is_some())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_kind_of_domain_has_a_front() {
+        let services = crate::services::Services::all();
+        for (kind, service) in KINDS {
+            assert!(
+                services.of_client(service).unwrap().front().is_some(),
+                "{kind}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_host_of_the_cluster_is_known_in_any_spelling() {
+        let names = ["Cloud.example.com.:9100", "https://id.example.com/a"].map(str::to_owned);
+        for (host, expected) in [
+            ("CLOUD.example.com.:443", true),
+            ("id.example.com", true),
+            ("gateway:9100", true),
+            ("10.0.0.1", true),
+            ("sts.us-east-1.amazonaws.com", true),
+            ("shop.example.com", false),
+            ("shop.localhost", false),
+        ] {
+            assert_eq!(
+                is_cluster_host(&host_name(host), &names),
+                expected,
+                "{host}"
+            );
+        }
+    }
+
+    #[test]
+    fn requests_to_the_cluster_are_recognized_by_their_form() {
+        for (target, header, expected) in [
+            ("/", ("x-amz-target", "AmazonSSM.GetParameter"), true),
+            ("/b/k?AWSAccessKeyId=a&Signature=b", ("accept", "*"), true),
+            ("/b/k", ("authorization", "AWS a:b"), true),
+            ("/_hearth/code/a", ("accept", "*"), true),
+            ("/2015-03-31/functions", ("accept", "*"), true),
+            ("/2026/news", ("accept", "*"), false),
+            ("/", ("authorization", "Bearer a"), false),
+        ] {
+            let request = Request::get(target).header(header.0, header.1);
+            let (parts, ()) = request.body(()).unwrap().into_parts();
+            assert_eq!(is_cluster_request(&parts), expected, "{target}");
+        }
+    }
+}
