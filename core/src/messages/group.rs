@@ -276,14 +276,16 @@ impl Group {
     /// Returns the bytes that limits compare for a message to a target.
     pub fn held(&self, target: &Target) -> Held {
         let Target { account, key } = target;
-        let of_account = self.index.bytes.open.get(account).copied();
+        let kinds = self.index.bytes.open.get(account);
+        let of_kind = kinds.and_then(|kinds| kinds.get(&key.kind));
         let of_queues = |key: Option<Key>| {
             let sum = self.index.bytes.queues.get(&(account.clone(), key));
             sum.copied().unwrap_or_default()
         };
         Held {
             bytes: self.index.bytes.all,
-            of_account: of_account.unwrap_or_default(),
+            of_account: kinds.map_or(0, |kinds| kinds.values().sum()),
+            of_kind: of_kind.copied().unwrap_or_default(),
             of_queues: of_queues(None),
             of_queue: of_queues(Some(key.clone())),
         }

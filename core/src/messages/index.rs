@@ -43,8 +43,8 @@ pub(super) struct Index {
 pub(super) struct Bytes {
     /// The size of all messages.
     pub(super) all: u64,
-    /// The size of each account's open messages.
-    pub(super) open: BTreeMap<AccountId, u64>,
+    /// The size of each account's open messages, by the kind of their targets.
+    pub(super) open: BTreeMap<AccountId, BTreeMap<String, u64>>,
     /// The size of queues' messages, known ids for deduplication included. With a key: those of one
     /// queue. Without: those of all queues of the account.
     pub(super) queues: BTreeMap<(AccountId, Option<Key>), u64>,
@@ -95,7 +95,8 @@ impl Index {
             targets.entry(key.clone()).or_default().place(message);
             self.due.insert((due, number));
             self.ages.insert((message.progress.counted_from, number));
-            let open = self.bytes.open.entry(account.clone()).or_default();
+            let kinds = self.bytes.open.entry(account.clone()).or_default();
+            let open = kinds.entry(key.kind.clone()).or_default();
             *open = open.saturating_add(message.bytes());
             if let Some(terms) = &message.terms {
                 self.expiring.insert((terms.expires, number));
@@ -155,8 +156,13 @@ impl Index {
                 targets.remove(key);
             }
         }
-        if let Some(open) = self.bytes.open.get_mut(account) {
+        if let Some(kinds) = self.bytes.open.get_mut(account)
+            && let Some(open) = kinds.get_mut(&key.kind)
+        {
             *open = open.saturating_sub(message.bytes());
+            if *open == 0 {
+                kinds.remove(&key.kind);
+            }
         }
         if targets.is_empty() {
             self.targets.remove(account);

@@ -7,6 +7,10 @@ use serde::{Deserialize, Serialize};
 use super::command::Refusal;
 use crate::limits::{MESSAGE_LOG_BYTES_DEFAULT, MESSAGES_PER_TARGET_DEFAULT};
 
+/// Each kind of targets in an account is guaranteed the log's bytes divided by this number, unless
+/// the log is full. By default that is 2 MiB, more than the largest message.
+const GUARANTEED_DIVISOR: u64 = 128;
+
 /// Limits of the log, all groups together.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
@@ -32,6 +36,8 @@ pub struct Held {
     pub bytes: u64,
     /// Bytes of one account's open messages.
     pub of_account: u64,
+    /// Bytes of the account's open messages for one kind of targets.
+    pub of_kind: u64,
     /// Bytes of the messages of all queues of the account.
     pub of_queues: u64,
     /// Bytes of one queue's messages.
@@ -45,6 +51,7 @@ impl Add for Held {
         Self {
             bytes: self.bytes.saturating_add(other.bytes),
             of_account: self.of_account.saturating_add(other.of_account),
+            of_kind: self.of_kind.saturating_add(other.of_kind),
             of_queues: self.of_queues.saturating_add(other.of_queues),
             of_queue: self.of_queue.saturating_add(other.of_queue),
         }
@@ -66,7 +73,8 @@ impl Limits {
     ///
     /// An account's open messages may take three times the free bytes and no more. So there is room
     /// for other accounts, however slow its consumers are (dynamic thresholds of shared buffers:
-    /// Choudhury and Hahne, 1998).
+    /// Choudhury and Hahne, 1998). A kind of targets with few bytes is exempt, so a flood of event
+    /// invocations does not stop the account's schedules, alarms and queues.
     pub fn room(&self, here: Held, elsewhere: Held, bytes: u64) -> Result<Room, Refusal> {
         let all = here + elsewhere;
         let free = self.bytes.saturating_sub(all.bytes);
@@ -74,7 +82,8 @@ impl Limits {
             return Err(Refusal::LogFull);
         }
         let taken = all.of_account;
-        if taken.saturating_add(bytes) > free.saturating_mul(3) {
+        let is_guaranteed = all.of_kind.saturating_add(bytes) <= self.bytes / GUARANTEED_DIVISOR;
+        if !is_guaranteed && taken.saturating_add(bytes) > free.saturating_mul(3) {
             return Err(Refusal::AccountFull { taken });
         }
         Ok(Room {
@@ -145,6 +154,23 @@ mod tests {
             ..Held::default()
         };
         assert_eq!(limits.check_queue(other, 1_000), Ok(()));
+    }
+
+    #[test]
+    fn a_flood_of_one_kind_leaves_room_for_the_other_kinds_of_its_account() {
+        let limits = Limits::default();
+        let taken = limits.bytes / 4 * 3;
+        let room = |of_kind| {
+            let held = Held {
+                bytes: taken,
+                of_account: taken,
+                of_kind,
+                ..Held::default()
+            };
+            limits.room(held, Held::default(), 1 << 20).map(drop)
+        };
+        assert_eq!(room(taken), Err(Refusal::AccountFull { taken }));
+        assert_eq!(room(0), Ok(()));
     }
 
     #[test]
