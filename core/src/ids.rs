@@ -73,6 +73,20 @@ impl IdError {
 pub struct AccountId(String);
 
 impl AccountId {
+    /// The digits of the platform's account: HEARTH on a telephone keypad.
+    const PLATFORM: &'static str = "432784000000";
+
+    /// Returns the account that owns the platform's own functions. No client is authenticated as
+    /// this account, and its resources have no resource policies.
+    pub fn platform() -> Self {
+        Self(Self::PLATFORM.to_owned())
+    }
+
+    /// Whether this is [`AccountId::platform`].
+    pub fn is_platform(&self) -> bool {
+        self.0 == Self::PLATFORM
+    }
+
     /// Returns the digits.
     pub fn as_str(&self) -> &str {
         &self.0

@@ -148,13 +148,24 @@ impl Authenticator {
         &self.services
     }
 
-    /// Checks a request's head.
+    /// Checks a request's head. No credentials are valid for the platform's account, not even those
+    /// of its own functions.
     pub(crate) fn begin(
         &self,
         service: &str,
         parts: &Parts,
         unix_ms: u64,
     ) -> Result<Claimed, ApiError> {
+        let claimed = self.identify(service, parts, unix_ms)?;
+        if claimed.caller.account.is_platform() {
+            return Err(ApiError::access_denied(
+                "This account is reserved for the platform.",
+            ));
+        }
+        Ok(claimed)
+    }
+
+    fn identify(&self, service: &str, parts: &Parts, unix_ms: u64) -> Result<Claimed, ApiError> {
         if self.mode == Auth::Any {
             // Without this check, browsers would give every web site that a developer visits all
             // rights of the developer.
@@ -287,7 +298,8 @@ impl Authenticator {
         match self.mode {
             Auth::Any => {
                 let text = String::from_utf8(given.unwrap_or_default()).unwrap_or_default();
-                Some(self.account_of(text.split(':').next().unwrap_or_default()))
+                let caller = self.account_of(text.split(':').next().unwrap_or_default());
+                (!caller.account.is_platform()).then_some(caller)
             }
             Auth::Sigv4 => {
                 let is_root = given?.ct_eq(&self.basic.0);

@@ -327,8 +327,8 @@ pub enum OptionsError {
     /// No controller is named.
     #[error("controllers is empty: name at least one host:port")]
     NoControllers,
-    /// The account is not 12 digits.
-    #[error("account_id {0:?} must be 12 digits")]
+    /// The account is not 12 digits, or is reserved.
+    #[error("account_id {0:?} must be 12 digits, and not the platform's account")]
     Account(String),
     /// A service around the cluster is invalid.
     #[error("endpoints")]
@@ -362,11 +362,8 @@ impl Options {
         if self.controllers.is_empty() {
             return Err(OptionsError::NoControllers);
         }
-        if self
-            .account_id
-            .parse::<hearth_core::ids::AccountId>()
-            .is_err()
-        {
+        let account = self.account_id.parse::<hearth_core::ids::AccountId>();
+        if !account.is_ok_and(|account| !account.is_platform()) {
             return Err(OptionsError::Account(self.account_id.clone()));
         }
         for (name, value) in [

@@ -85,5 +85,4 @@ def test_applications_deploy_as_they_are(applications):
         failed = [str(one.exception()) for one in running if one.exception()]
     assert not failed, "\n".join(failed)
     left = [function["FunctionName"] for function in applications.client().list_functions()["Functions"]]
-    # The function of the SAM transform is the cluster's own.
-    assert left == ["hearth-serverless-transform"]
+    assert left == []

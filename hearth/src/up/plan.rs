@@ -106,7 +106,7 @@ pub(crate) enum PlanError {
     NoPort,
     #[error("cluster.json has format {0}, this build reads format {FORMAT}")]
     Format(u32),
-    #[error("--account-id {0}: an account id has 12 digits")]
+    #[error("--account-id {0}: an account id has 12 digits, and is not the platform's")]
     AccountId(String),
 }
 
@@ -134,11 +134,8 @@ pub(crate) fn plan(
             nodes: Vec::new(),
         },
     };
-    if cluster
-        .account_id
-        .parse::<hearth_core::ids::AccountId>()
-        .is_err()
-    {
+    let account = cluster.account_id.parse::<hearth_core::ids::AccountId>();
+    if !account.is_ok_and(|account| !account.is_platform()) {
         return Err(PlanError::AccountId(cluster.account_id));
     }
     let controllers = count(

@@ -19,6 +19,8 @@ use crate::{foreach, invalid, serverless, source, yaml};
 
 /// The transform of SAM.
 pub(crate) const SERVERLESS: &str = "AWS::Serverless-2016-10-31";
+/// The prefix of AWS's own transforms. No macro of an account stands in for one that Hearth lacks.
+const RESERVED_PREFIX: &str = "AWS::";
 /// The deepest nesting of transforms in a template.
 const DEPTH_MAX: usize = 50;
 
@@ -27,23 +29,59 @@ const DEPTH_MAX: usize = 50;
 struct Macro {
     /// The function's name or ARN.
     function: String,
+    /// The id of the stack and the logical id of the resource. Empty in documents of earlier releases.
+    #[serde(default)]
+    owner: String,
 }
 
 impl Stored for Macro {
     const KIND: &'static str = "cloudformation/macro";
 }
 
+fn owner(job: &Job<'_>) -> String {
+    format!("{}/{}", job.stack.id, job.logical_id)
+}
+
+/// Creates or updates a macro. It never replaces the macro of another resource, since other users'
+/// stacks would then be created from this function's output.
 pub(crate) async fn create(job: &Job<'_>) -> Result<Physical, Failure> {
     let name = job.text("Name").unwrap_or_default();
-    let function = job.text("FunctionName").unwrap_or_default();
-    let mut plan = job.cx.plan();
-    plan.write(New {
+    if name.starts_with(RESERVED_PREFIX) {
+        let text = format!("Names of macros must not begin with {RESERVED_PREFIX}");
+        return Err(invalid(text).into());
+    }
+    let value = Macro {
+        function: job.text("FunctionName").unwrap_or_default(),
+        owner: owner(job),
+    };
+    let new = New {
         name: &name,
-        value: &Macro { function },
+        value: &value,
         tags: &BTreeMap::new(),
         secret: None,
-    })?;
-    job.cx.commit(plan).await?;
+    };
+    let exists = || {
+        Failure::new(
+            "AlreadyExistsException",
+            format!("Macro {name} already exists."),
+            400,
+        )
+    };
+    let mut plan = job.cx.plan();
+    match job.cx.get::<Macro>(&name).await? {
+        None => plan.create(new)?,
+        Some(found)
+            if found.value.owner == value.owner
+                || (found.value.owner.is_empty() && job.id() == name) =>
+        {
+            plan.unchanged(&found);
+            plan.write(new)?;
+        }
+        Some(_) => return Err(exists()),
+    }
+    if !job.cx.commit(plan).await? {
+        return Err(exists());
+    }
     Ok(Physical {
         id: name,
         ..Physical::default()
@@ -51,9 +89,13 @@ pub(crate) async fn create(job: &Job<'_>) -> Result<Physical, Failure> {
 }
 
 pub(crate) async fn delete(job: &Job<'_>) -> Result<(), Failure> {
-    let mut plan = job.cx.plan();
-    plan.remove::<Macro>(job.id());
-    job.cx.commit(plan).await?;
+    let found = job.cx.get::<Macro>(job.id()).await?;
+    let is_own = |owned_by: &str| owned_by.is_empty() || owned_by == owner(job);
+    if let Some(found) = found.filter(|found| is_own(&found.value.owner)) {
+        let mut plan = job.cx.plan();
+        plan.delete(&found);
+        job.cx.commit(plan).await?;
+    }
     Ok(())
 }
 
@@ -271,6 +313,7 @@ impl Run<'_> {
 
     async fn custom(&self, name: &str, own: Value, fragment: Value) -> Result<Value, Error> {
         let found = self.cx.get::<Macro>(name).await?;
+        let found = found.filter(|_| !name.starts_with(RESERVED_PREFIX));
         let found = found.ok_or_else(|| {
             invalid(format!(
                 "No transform named {}::{name} found.",
@@ -293,7 +336,7 @@ impl Run<'_> {
                 self.cx.account()
             ))
         };
-        let answer = invoke(self.cx, &found.value.function, &event)
+        let answer = invoke(self.cx, &found.value.function, None, &event)
             .await
             .map_err(|failure| failed(failure.message))?;
         let status = answer.get("status").map(text).unwrap_or_default();
@@ -309,12 +352,20 @@ impl Run<'_> {
     }
 }
 
-/// Invokes a function of the account and returns its answer.
+/// Invokes a function with the permissions of `cx` and returns its response.
 ///
 /// # Errors
 /// There is no such function, the caller may not invoke it, or it fails.
-pub(crate) async fn invoke(cx: &Context, function: &str, event: &Value) -> Result<Value, Failure> {
-    let input = json!({ "FunctionName": function, "Payload": event.to_string() });
+pub(crate) async fn invoke(
+    cx: &Context,
+    function: &str,
+    tenant: Option<&str>,
+    event: &Value,
+) -> Result<Value, Failure> {
+    let mut input = json!({ "FunctionName": function, "Payload": event.to_string() });
+    if let Some(tenant) = tenant {
+        input["TenantId"] = tenant.into();
+    }
     let answer = cx.call("lambda", "Invoke", input).await?;
     let payload = answer.get("Payload").map(text).unwrap_or_default();
     let payload: Value = serde_json::from_str(&payload).unwrap_or_default();

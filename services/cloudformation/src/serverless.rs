@@ -1,16 +1,19 @@
-//! The transform of SAM. AWS's own translator does the work, as a function of the account: the Python
-//! runtime of Hearth has the translator in a directory that no other function sees.
+//! The transform of SAM. AWS's own translator does the work, as a function in the platform's account,
+//! which tenants cannot reach. Each tenant's templates are translated in sandboxes of their own. The
+//! Python runtime of Hearth has the translator in a directory of its own.
 
 use std::time::Duration;
 
 use hearth_core::iam::aws_policies;
+use hearth_core::ids::AccountId;
 use hearth_kit::{Context, Error, Failure};
 use serde_json::{Map, Value, json};
+use sha2::{Digest as _, Sha256};
 
 use crate::functions::text;
 use crate::{invalid, macros};
 
-/// The name of the function and of its role.
+/// The name of the function's role, and the prefix of the function's name.
 const NAME: &str = "hearth-serverless-transform";
 const RUNTIME: &str = "python3.11";
 /// The looks at the new function until it is ready, and the pause between them: 20 seconds.
@@ -27,16 +30,19 @@ pub(crate) async fn translate(
     fragment: Value,
     parameters: &Map<String, Value>,
 ) -> Result<Value, Error> {
-    // The function belongs to the platform, so that callers need no permission for it.
-    let cx = &cx.resume_as(None);
+    let tenant = Some(cx.account().as_str());
+    // The function only translates. The caller creates the resources, with its own permissions.
+    let cx = &cx.of_owner(&AccountId::platform()).resume_as(None);
+    let name = &function_name();
     let policies: Map<String, Value> = aws_policies()
         .map(|(arn, policy)| (policy.name, arn.into()))
         .collect();
     let event = json!({ "fragment": fragment, "parameters": parameters, "policies": policies });
-    let answer = match macros::invoke(cx, NAME, &event).await {
-        Err(failure) if failure.is_missing() => {
-            install(cx).await.map_err(unavailable)?;
-            macros::invoke(cx, NAME, &event).await
+    let answer = match macros::invoke(cx, name, tenant, &event).await {
+        // A conflict: another request is installing the function, or its installation failed.
+        Err(failure) if failure.is_missing() || failure.is_taken() => {
+            install(cx, name).await.map_err(unavailable)?;
+            macros::invoke(cx, name, tenant, &event).await
         }
         answer => answer,
     };
@@ -52,14 +58,39 @@ pub(crate) async fn translate(
 
 fn unavailable(failure: Failure) -> Error {
     let text = format!(
-        "Transform {} cannot run: {failure}. The transform is the function {NAME}, which needs the runtime {RUNTIME}.",
+        "Transform {} cannot run: {failure}. The transform needs the runtime {RUNTIME}.",
         macros::SERVERLESS
     );
     invalid(text)
 }
 
-/// Makes the function in the account.
-async fn install(cx: &Context) -> Result<(), Failure> {
+/// Returns the function's name. It depends on the code, so a release with other code installs its own.
+fn function_name() -> String {
+    let digest = Sha256::new_with_prefix(RUNTIME)
+        .chain_update(CODE)
+        .finalize();
+    format!("{NAME}-{}", hex::encode(&digest[..4]))
+}
+
+/// Returns the state of the function, or `None` if it does not exist.
+async fn state(cx: &Context, name: &str) -> Result<Option<String>, Failure> {
+    let input = json!({ "FunctionName": name });
+    match cx.call("lambda", "GetFunctionConfiguration", input).await {
+        Err(failure) if failure.is_missing() => Ok(None),
+        found => Ok(found?.get("State").map(text)),
+    }
+}
+
+/// Creates the function with a role that has no permissions, and waits until it is ready.
+async fn install(cx: &Context, name: &str) -> Result<(), Failure> {
+    // No user can repair the function, for example after the runtime was missing.
+    if state(cx, name).await?.as_deref() == Some("Failed") {
+        let input = json!({ "FunctionName": name });
+        match cx.call("lambda", "DeleteFunction", input).await {
+            Err(failure) if failure.is_missing() => {}
+            deleted => drop(deleted?),
+        }
+    }
     let trust = json!({ "Version": "2012-10-17", "Statement": [{ "Effect": "Allow", "Principal": { "Service": "lambda.amazonaws.com" }, "Action": "sts:AssumeRole" }] });
     let role = json!({ "RoleName": NAME, "AssumeRolePolicyDocument": trust.to_string() });
     match cx.call("iam", "CreateRole", role).await {
@@ -68,13 +99,14 @@ async fn install(cx: &Context) -> Result<(), Failure> {
     }
     let archive = crate::types::inline_archive(CODE)?;
     let function = json!({
-        "FunctionName": NAME,
+        "FunctionName": name,
         "Description": "Translates templates of the Serverless Application Model for CloudFormation",
         "Runtime": RUNTIME,
         "Handler": "index.handler",
         "Role": format!("arn:aws:iam::{}:role/{NAME}", cx.account()),
         "MemorySize": 512,
         "Timeout": 60,
+        "TenancyConfig": { "TenantIsolationMode": "PER_TENANT" },
         "Code": { "ZipFile": archive },
     });
     match cx.call("lambda", "CreateFunction", function).await {
@@ -82,9 +114,7 @@ async fn install(cx: &Context) -> Result<(), Failure> {
         made => drop(made?),
     }
     for _ in 0..LOOKS_MAX {
-        let found = json!({ "FunctionName": NAME });
-        let found = cx.call("lambda", "GetFunctionConfiguration", found).await?;
-        if found.get("State").map(text).as_deref() != Some("Pending") {
+        if state(cx, name).await?.as_deref() != Some("Pending") {
             break;
         }
         cx.platform.wait(LOOK_EVERY).await;
