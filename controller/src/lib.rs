@@ -6,7 +6,9 @@
 //! |---|---|
 //! | `state` | the replicated state, pure |
 //! | `machine` | the state in the form for Raft: JSON, snapshots, the feed of changes |
+//! | `shares` | the shares of accounts and services in the replicated state |
 //! | `raft` | openraft on sled, and on fjall for messages |
+//! | `encryption` | encryption of logs and snapshots on disk |
 //! | `blobs` | code blobs |
 //! | `backup` | the file of a backup: writing, checking, restoring |
 //! | `messages` | the message log, in Raft groups of its own |
@@ -24,6 +26,7 @@ pub mod blobs;
 mod collect;
 mod document;
 mod drain;
+mod encryption;
 mod joining;
 mod leader;
 mod machine;
@@ -36,10 +39,12 @@ mod proposals;
 pub mod raft;
 mod reconcile;
 mod rules;
+mod shares;
 mod start;
 pub mod state;
 mod watch;
 
+pub use encryption::KeyError;
 pub use hearth_node::Seams;
 pub use options::{
     AccountOptions, BlobOptions, BlobStoreKind, EnvironmentOptions, IamOptions, KmsOptions,

@@ -15,6 +15,7 @@ use tokio::sync::{broadcast, watch};
 
 use crate::document::{Document, Documents};
 use crate::raft::{Machine, RestoreError, SwapState, WriteSnapshot, check_level};
+use crate::shares::{FunctionSizes, Usage};
 use crate::state::State;
 use crate::state::command::{self, Command, Role};
 use crate::state::nodes::Worker;
@@ -74,6 +75,7 @@ pub(crate) struct ReplicatedState {
     /// The reason why the state is no longer valid.
     broken: watch::Sender<Option<String>>,
     documents: Documents,
+    function_sizes: FunctionSizes,
 }
 
 impl Default for ReplicatedState {
@@ -86,6 +88,7 @@ impl Default for ReplicatedState {
             pending: Mutex::default(),
             broken: watch::Sender::default(),
             documents: Documents::default(),
+            function_sizes: FunctionSizes::default(),
         }
     }
 }
@@ -93,6 +96,14 @@ impl Default for ReplicatedState {
 impl ReplicatedState {
     pub(crate) fn state(&self) -> &State {
         &self.state
+    }
+
+    /// Returns the bytes that accounts and services occupy in the state.
+    pub(crate) fn usage(&self) -> Usage<'_> {
+        Usage {
+            documents: self.state.documents.sizes(),
+            functions: &self.function_sizes,
+        }
     }
 
     /// Returns the index of the last command in the state.
@@ -193,6 +204,12 @@ impl Machine for ReplicatedState {
         let reply = match serde_json::from_slice::<Command>(command) {
             Ok(command) => {
                 let (reply, effects) = self.state.apply(index, &command);
+                for effect in &effects {
+                    if let Effect::Function(account, name) = effect {
+                        let function = self.state.functions.function(account, name);
+                        self.function_sizes.update(account, name, function);
+                    }
+                }
                 let changes: Vec<Change> = effects
                     .into_iter()
                     .filter(|effect| self.is_published(effect))
@@ -236,8 +253,10 @@ impl Machine for ReplicatedState {
         let state = snapshot.into_state();
         let mut state = state.map_err(|e| RestoreError(e.to_string()))?;
         check_level::<Self>(state.level)?;
+        let mut sizes = FunctionSizes::of(state.functions.iter());
         Ok(Box::new(move |machine: &mut Self| {
             std::mem::swap(&mut machine.state, &mut state);
+            std::mem::swap(&mut machine.function_sizes, &mut sizes);
             machine.applied = applied;
             machine.keep([Change::Restored]);
         }))

@@ -12,7 +12,7 @@ pub(crate) struct ControllerMetrics {
     pub(crate) term: Gauge,
     pub(crate) is_leader: Gauge,
     pub(crate) applied: Gauge,
-    pub(crate) snapshot_bytes: Gauge,
+    pub(crate) state: StateMetrics,
     pub(crate) proposals: Counter,
     pub(crate) grants: Counter,
     pub(crate) needs: Counter,
@@ -21,6 +21,13 @@ pub(crate) struct ControllerMetrics {
     pub(crate) catalog: CatalogMetrics,
     pub(crate) blobs_deleted: Counter,
     pub(crate) messages: MessageGauges,
+}
+
+/// The size of the replicated state.
+#[derive(Debug)]
+pub(crate) struct StateMetrics {
+    pub(crate) snapshot_bytes: Gauge,
+    pub(crate) used_percent: Gauge,
 }
 
 /// The metrics of the catalog's streams.
@@ -38,7 +45,13 @@ impl ControllerMetrics {
             term: gauge("raft_term", "Raft term"),
             is_leader: gauge("raft_is_leader", "1 while this controller leads"),
             applied: gauge("raft_applied_index", "Newest log index in the state"),
-            snapshot_bytes: gauge("raft_snapshot_bytes", "Size of the state's newest snapshot"),
+            state: StateMetrics {
+                snapshot_bytes: gauge("raft_snapshot_bytes", "Size of the state's newest snapshot"),
+                used_percent: gauge(
+                    "raft_state_used_percent",
+                    "Usage of the state's fuller pool",
+                ),
+            },
             proposals: counter("proposals", "Commands proposed by this controller"),
             grants: counter("grants", "Changes of grants committed while leading"),
             needs: counter("capacity_needs", "Requests of gateways for capacity"),

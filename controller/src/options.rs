@@ -1,5 +1,6 @@
 //! The settings of a controller.
 
+mod raft;
 mod text_keys;
 
 use std::collections::BTreeMap;
@@ -15,6 +16,8 @@ use hearth_node::listen;
 use hearth_node::telemetry::TelemetryOptions;
 use hearth_node::tls::TlsOptions;
 use serde::{Deserialize, Serialize};
+
+pub use self::raft::RaftOptions;
 
 use crate::blobs::S3Options;
 
@@ -48,7 +51,7 @@ pub struct Options {
     pub workers: WorkerOptions,
     pub raft: RaftOptions,
     pub iam: IamOptions,
-    /// Environment variables of functions.
+    /// Encryption at rest.
     pub environments: EnvironmentOptions,
     /// The message log.
     pub messages: MessageOptions,
@@ -169,11 +172,11 @@ impl IamOptions {
     }
 }
 
-/// Environment variables of functions.
+/// Encryption of logs, snapshots, backups and the environment variables of functions.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct EnvironmentOptions {
-    /// The key that encrypts them, the same at all controllers. Empty: `iam.session_key`, if any.
+    /// The key, the same at all controllers. Empty: `iam.session_key`, if any.
     pub key: Secret,
     /// Earlier keys, which still decrypt what they encrypted.
     pub old_keys: Vec<Secret>,
@@ -257,29 +260,6 @@ impl MessageOptions {
     }
 }
 
-/// The Raft log.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields, default)]
-pub struct RaftOptions {
-    /// Time after which an operation gives up. Default 5s.
-    pub request_timeout: HumanDuration,
-    /// Commands between two snapshots. Default 5000 commands.
-    pub snapshot_every: u64,
-    /// Commands kept behind the newest snapshot, at least 1.2 x `snapshot_every`. Default 6000
-    /// commands.
-    pub keep_applied: u64,
-}
-
-impl RaftOptions {
-    /// Returns the number of commands kept behind the newest snapshot. The snapshot before it can
-    /// replace it only if the log goes on from there. Snapshots are made a little later than they
-    /// are due.
-    pub(crate) fn kept(&self) -> u64 {
-        let between = self.snapshot_every.saturating_add(self.snapshot_every / 5);
-        self.keep_applied.max(between)
-    }
-}
-
 impl Default for Options {
     fn default() -> Self {
         Self {
@@ -334,16 +314,6 @@ impl Default for WorkerOptions {
             lease: HumanDuration::from_millis(limits::WORKER_LEASE_MS),
             margin: HumanDuration::from_secs(2),
             silent_after: HumanDuration::from_secs(2),
-        }
-    }
-}
-
-impl Default for RaftOptions {
-    fn default() -> Self {
-        Self {
-            request_timeout: HumanDuration::from_secs(5),
-            snapshot_every: 5_000,
-            keep_applied: 6_000,
         }
     }
 }
@@ -412,6 +382,9 @@ impl Options {
         }
         if self.blobs.store == BlobStoreKind::S3 && self.blobs.s3.bucket.is_empty() {
             return wrong("blobs.s3.bucket", "is needed for the s3 store");
+        }
+        if !(1 << 20..=2 << 30).contains(&self.raft.state_bytes.0) {
+            return wrong("raft.state_bytes", "must be 1MiB to 2GiB");
         }
         // A snapshot of 1 GiB is refused.
         if !(1 << 20..=512 << 20).contains(&self.messages.bytes.0) {

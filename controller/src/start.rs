@@ -3,6 +3,7 @@
 
 mod messages;
 mod services;
+mod storage;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -26,6 +27,7 @@ use tokio::sync::watch;
 use crate::api::backup::Running;
 use crate::blobs::{BlobError, BlobPeers, BlobStore, LocalBlobs, ObjectBlobs, ReplicatedBlobs};
 use crate::collect::Collector;
+use crate::encryption::KeyError;
 use crate::leader::{self, Deps, LeaderOptions};
 use crate::machine::ReplicatedState;
 use crate::messages::log::MessageLog;
@@ -79,6 +81,12 @@ pub enum StartError {
         #[source]
         source: std::io::Error,
     },
+    /// The data on disk cannot be decrypted.
+    #[error("the controller's data cannot be decrypted")]
+    Key(#[source] KeyError),
+    /// The first start after `hearth restore` failed.
+    #[error("the restored backup cannot be loaded")]
+    Restore(#[source] crate::backup::RestoreError),
     /// Consensus did not start.
     #[error("consensus did not start")]
     Consensus(#[source] raft::StartError),
@@ -242,6 +250,7 @@ pub async fn start_on(
     // The blobs come first: this clears the remains of interrupted writes, and the logs need room
     // to start.
     let local = LocalBlobs::open(options.data_dir.join("blobs")).map_err(StartError::Blobs)?;
+    let storage = storage::open(&options, storage, &seams.random).await?;
     let consensus = Consensus::start(
         raft_options(&options, dialer.clone(), Arc::clone(&storage), &seams),
         ReplicatedState::default(),
@@ -441,6 +450,7 @@ impl Parts {
             self.freshness.clone(),
             health,
             Arc::clone(&self.metrics),
+            self.options.raft.state_bytes.0,
             self.shutdown.token(),
         );
         self.shutdown.spawn("watch", watch);

@@ -98,6 +98,7 @@ pub(crate) async fn run(
     freshness: Freshness,
     health: Health,
     metrics: Arc<ControllerMetrics>,
+    state_max_bytes: u64,
     stop: CancellationToken,
 ) {
     let mut leadership = consensus.watch_leadership();
@@ -111,9 +112,10 @@ pub(crate) async fn run(
         metrics.term.set(gauge(now.term));
         metrics.is_leader.set(i64::from(now.is_leader));
         metrics.applied.set(gauge(consensus.applied_index()));
-        metrics
-            .snapshot_bytes
-            .set(gauge(consensus.snapshot_bytes()));
+        let state = &metrics.state;
+        state.snapshot_bytes.set(gauge(consensus.snapshot_bytes()));
+        let used = consensus.read(|machine| machine.usage().percent(state_max_bytes));
+        state.used_percent.set(gauge(used));
         let answer = tokio::select! {
             () = stop.cancelled() => return,
             answer = consensus.read_index() => answer,

@@ -101,9 +101,9 @@ groups:
           summary: "{{ $labels.instance }} drops the output of functions."
           description: "The disk is full or too slow."
       - alert: HearthMetadataFull
-        expr: max(hearth_raft_snapshot_bytes) > 600000000
+        expr: max(hearth_raft_state_used_percent) > 40
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "The metadata nears 768 MiB, above which nothing can be added."
-          description: "Delete versions, functions or layers."
+          summary: "A pool of the metadata is over 40 % full. One service of one account is refused at 50 %."
+          description: "Delete resources that are not needed, or raise [raft] state_bytes."

@@ -95,7 +95,7 @@ fn is_ignored(status: &str, signal: i32) -> bool {
 /// The advice to keep the keys, because a backup is of little use without them.
 const KEYS_ADVICE: &str = "\
 keep credentials.json of `hearth up`, or HEARTH_SESSION_KEY and the root credentials, in another place: they are not in the file, and \
-environment variables of functions and access keys of users open with them alone";
+the backup cannot be restored without them";
 
 /// Returns the content of a backup in one line.
 fn summary(manifest: &Manifest) -> String {
@@ -309,10 +309,10 @@ fn only_account(restored: &Restored) -> Option<String> {
     }
 }
 
-/// The advice about the key of environment variables, for controllers that `hearth up` does not
+/// The advice about the key of the backup, for controllers that `hearth up` does not
 /// run. `session_key` of the node crate makes the key.
 const SESSION_KEY_ADVICE: &str = "\
-environment variables of functions open with the old cluster's HEARTH_SESSION_KEY alone: have it in the environment of the controller.
+the controller decrypts the backup with the old cluster's HEARTH_SESSION_KEY: have it in the environment of the controller.
 `hearth up` makes it of the secret_access_key in credentials.json; with that as SECRET:
   printf 'hearth iam session key\\n' | openssl dgst -sha256 -hmac \"$SECRET\" -r | cut -d' ' -f1
 ";
@@ -325,8 +325,7 @@ fn advice(args: &RestoreArgs, data_dir: &Path, new: &NewCluster, restored: &Rest
     if args.addr.is_none() {
         text.push_str(&format!(
             "start it with:  hearth up --data-dir {dir}\n\
-             before that, copy credentials.json of the old cluster to {dir}: environment variables of functions and access keys of users \
-             open with it alone\n"
+             before that, copy credentials.json of the old cluster to {dir}: the backup is decrypted with it\n"
         ));
     } else {
         let id = &restored.cluster_id;

@@ -42,12 +42,10 @@ pub(crate) async fn controller(args: RoleArgs) -> anyhow::Result<()> {
         return Ok(());
     };
     let derived = credentials::derived_key();
-    let other = credentials::settle_session_key(&mut options.iam.session_key, &derived);
-    options.environments.old_keys.extend(other);
     let telemetry = begin("controller", options.node_id, &mut options.telemetry)?;
     let mut stop = pin!(stop_requested(args.tied));
     let starting = Box::pin(async {
-        sealed_keys::open(&mut options.environments, &options.region, &Seams::system()).await?;
+        sealed_keys::resolve(&mut options, &derived, &Seams::system()).await?;
         let keeper = keep_controller(&options, &Seams::system()).await?;
         let controller = hearth_controller::start(options, Seams::system()).await?;
         anyhow::Ok((keeper, controller))

@@ -3,14 +3,29 @@
 
 use anyhow::Context as _;
 use hearth_aws_client::{EndpointOptions, Kms};
-use hearth_controller::EnvironmentOptions;
+use hearth_controller::{EnvironmentOptions, Options};
 use hearth_node::Seams;
+use hearth_node::config::Secret;
+
+use crate::credentials::settle_session_key;
 
 /// The prefix of a sealed key. The rest is KMS's `CiphertextBlob`.
 const SEALED: &str = "kms:";
 
+/// Completes a controller's keys from the environment and from the key service. `derived` is the key
+/// that `hearth up` derives from the root credentials.
+pub(crate) async fn resolve(
+    options: &mut Options,
+    derived: &Secret,
+    seams: &Seams,
+) -> anyhow::Result<()> {
+    let other = settle_session_key(&mut options.iam.session_key, derived);
+    options.environments.old_keys.extend(other);
+    open(&mut options.environments, &options.region, seams).await
+}
+
 /// Replaces the sealed keys by the opened ones.
-pub(crate) async fn open(
+async fn open(
     environments: &mut EnvironmentOptions,
     region: &str,
     seams: &Seams,

@@ -129,7 +129,7 @@ def test_a_restore_has_all_that_was_acknowledged_before_the_backup(tmp_path):
     hearth("restore", file, "--data-dir", data)
     new_id = json.loads((data / "cluster.json").read_text())["cluster_id"]
     assert new_id != old_id, "nodes of the old cluster cannot mix with the new"
-    # What environment variables are sealed with is made of them, and is in no backup.
+    # The backup's key is derived from the credentials.
     shutil.copy(tmp_path / "credentials.json", data)
     restored = start_restored(data, tmp_path)
     joining = []
@@ -248,6 +248,7 @@ def test_a_disaster_is_recovered_from_with_the_same_cluster_id(tmp_path):
     data = tmp_path / "restored"
     hearth("restore", tmp_path / "b", "--data-dir", data, "--same-cluster")
     assert json.loads((data / "cluster.json").read_text())["cluster_id"] == cluster_id
+    shutil.copy(tmp_path / "c" / "data" / "credentials.json", data)
 
     def copied():
         shutil.rmtree(data / "worker-101", ignore_errors=True)

@@ -2,6 +2,7 @@
 The secrets of access keys are searched for with them."""
 
 import base64
+import json
 import os
 import shutil
 import subprocess
@@ -46,7 +47,7 @@ def test_no_disk_and_no_backup_has_them_in_clear(tmp_path):
         iam.create_user(UserName="u")
         key = iam.create_access_key(UserName="u")["AccessKey"]
         variables = {"Variables": {"PASSWORD": MARKER}}
-        made = create(client, "f", APP, Environment=variables, Description="is-in-clear", Publish=True)
+        made = create(client, "f", APP, Environment=variables, Publish=True)
         assert made["Environment"] == variables and made["Version"] == "1"
         assert invoke(client, "f")[1] == MARKER
         assert client.get_function(FunctionName="f")["Configuration"]["Environment"] == variables
@@ -57,35 +58,34 @@ def test_no_disk_and_no_backup_has_them_in_clear(tmp_path):
             client.tag_resource(Resource=made["FunctionArn"], Tags={"n": str(number)})
         until(lambda: list(data.glob("controller-*/**/*snap*")), "a snapshot is written")
         subprocess.run([HEARTH, "backup", file, "--data-dir", data], check=True, capture_output=True)
-        assert holders("is-in-clear", file) and holders("is-in-clear", data), "what is not secret is found by this search"
-        assert holders(key["AccessKeyId"], file), "the backup has the key"
+        assert holders("cluster_id", file) and holders("cluster_id", data), "this search finds plain text"
         assert holders(MARKER, data, file) == [] and holders(key["SecretAccessKey"], data, file) == []
     finally:
         cluster.stop()
     assert holders(MARKER, data) == [] and holders(key["SecretAccessKey"], data) == []
 
-    # With the credentials of the old cluster what is restored is whole; without them nothing runs that would miss its variables.
-    for name in ("with", "without"):
-        subprocess.run([HEARTH, "restore", file, "--data-dir", tmp_path / name], check=True, capture_output=True)
+    subprocess.run([HEARTH, "restore", file, "--data-dir", tmp_path / "with"], check=True, capture_output=True)
     shutil.copy(data / "credentials.json", tmp_path / "with")
     again = restored(tmp_path / "with", tmp_path)
     try:
         assert invoke(again.client(), "f")[1] == f"{MARKER}-2"
     finally:
         again.stop()
-    again = restored(tmp_path / "without", tmp_path)
+
+
+def test_root_credentials_of_the_environment_replace_the_stored_ones(tmp_path, monkeypatch):
+    cluster = Cluster(tmp_path / "c").start()
     try:
-        client = again.client()
-        shown = client.get_function_configuration(FunctionName="f")["Environment"]
-        assert shown["Error"]["ErrorCode"] == "AccessDeniedException" and "Variables" not in shown
-        with pytest.raises(client.exceptions.KMSAccessDeniedException) as refused:
-            client.invoke(FunctionName="f")
-        assert refused.value.response["ResponseMetadata"]["HTTPStatusCode"] == 502
-        client.update_function_configuration(FunctionName="f", Environment={"Variables": {"PASSWORD": "new"}})
-        active(client, "f")
-        assert until(lambda: invoke(client, "f")[1], "the function runs") == "new"
+        cluster.client(service="ssm").put_parameter(Name="p", Value=MARKER, Type="SecureString")
     finally:
-        again.stop()
+        cluster.stop()
+    monkeypatch.setenv("HEARTH_ACCESS_KEY_ID", "AKIAOTHER")
+    monkeypatch.setenv("HEARTH_SECRET_ACCESS_KEY", "other")
+    cluster.start()
+    try:
+        assert cluster.client(service="ssm", retries=4).get_parameter(Name="p", WithDecryption=True)["Parameter"]["Value"] == MARKER
+    finally:
+        cluster.stop()
 
 
 def test_a_session_key_of_the_environment_seals_them(tmp_path, monkeypatch):
@@ -160,17 +160,32 @@ def test_functions_run_again_once_the_controllers_have_the_right_key_back(tmp_pa
 
     try:
         client = cluster.client(retries=4)
-        create(client, "f", APP, Environment={"Variables": {"PASSWORD": MARKER}})
+        for name in ("f", "g"):
+            create(client, name, APP, Environment={"Variables": {"PASSWORD": MARKER}})
         (file,) = (cluster.data_dir / "data").glob("controller*.toml")
         right = file.read_text()
-        file.write_text(right.replace("the-right-key", "another-key"))
-        restart("controller")
+
+        def restart_controller(key, old):
+            rotated = right.replace('"the-right-key"', f'"{key}"').replace("old_keys = []", f"old_keys = {json.dumps(old)}")
+            assert all(name in rotated for name in old)
+            file.write_text(rotated)
+            restart("controller")
+
+        # One start with both keys is enough for the disk, but the variables still need the old key.
+        restart_controller("another-key", ["the-right-key"])
+        until(lambda: client.get_function(FunctionName="f"), "the controller serves")
+        restart_controller("another-key", [])
         assert invoke(client, "f")[1] == MARKER, "the worker knows its variables"
         restart("worker")
-        with pytest.raises(client.exceptions.KMSAccessDeniedException):
+        with pytest.raises(client.exceptions.KMSAccessDeniedException) as refused:
             invoke(client, "f")
-        file.write_text(right)
-        restart("controller")
+        assert refused.value.response["ResponseMetadata"]["HTTPStatusCode"] == 502
+        shown = client.get_function_configuration(FunctionName="g")["Environment"]
+        assert shown["Error"]["ErrorCode"] == "AccessDeniedException" and "Variables" not in shown
+        client.update_function_configuration(FunctionName="g", Environment={"Variables": {"PASSWORD": "new"}})
+        active(client, "g")
+        assert until(lambda: invoke(client, "g")[1], "the function runs") == "new"
+        restart_controller("another-key", ["the-right-key"])
         (worker,) = cluster.nodes("worker")
         assert until(lambda: invoke(client, "f")[1], "the function runs") == MARKER
         assert cluster.nodes("worker") == [worker], "nobody has restarted it"

@@ -6,6 +6,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use futures::{Stream, StreamExt, stream};
 use hearth_node::clock::SharedClock;
+use hearth_node::credentials::Vault;
+use hearth_node::random::SharedRandom;
 use hearth_proto::internal::v1 as pb;
 use pb::backup_part::Part;
 use pb::backups_server::Backups;
@@ -31,6 +33,9 @@ pub(crate) struct BackupService {
     /// the leader can hold blobs.
     pub(crate) is_shared: bool,
     pub(crate) running: Running,
+    /// The keys that encrypt the metadata, if the operator configured one.
+    pub(crate) vault: Option<Arc<Vault>>,
+    pub(crate) random: SharedRandom,
     pub(crate) stop: CancellationToken,
 }
 
@@ -135,6 +140,13 @@ impl BackupService {
         self.consensus.read(|machine| {
             let functions = &machine.state().functions;
             let blobs = machine.state().blobs().into_iter();
+            // The bytes of the snapshot are created later, so the state applies changes meanwhile.
+            let mut metadata = machine.freeze();
+            if let Some(vault) = self.vault.clone() {
+                let accounts = functions.accounts().cloned().collect();
+                let (plain, random) = (metadata, self.random.clone());
+                metadata = Box::new(move || backup::encrypt(&plain(), accounts, &vault, &random));
+            }
             Taken {
                 cluster_id: self.cluster_id.clone(),
                 region: machine.state().region.clone(),
@@ -143,9 +155,7 @@ impl BackupService {
                 taken_at_ms: self.clock.unix_ms(),
                 written_by: env!("CARGO_PKG_VERSION").to_owned(),
                 functions: functions.iter().count() as u64,
-                // The bytes of the snapshot are made later, so the state applies changes during
-                // this read.
-                metadata: machine.freeze(),
+                metadata,
                 blobs: blobs
                     .map(|(d, bytes)| (Digest::from_bytes(d.0), bytes))
                     .collect(),

@@ -14,6 +14,7 @@ use hearth_node::credentials::Vault;
 use hearth_node::random::SharedRandom;
 use tracing::warn;
 
+use crate::encryption;
 use crate::options::Options;
 
 /// Encrypts and decrypts secrets, if the operator gave this controller a key.
@@ -35,20 +36,7 @@ fn document_purpose(account: &AccountId, key: &Key) -> String {
 
 impl Environments {
     pub(crate) fn new(options: &Options) -> Self {
-        let own = match options.environments.key.0.as_str() {
-            "" => &options.iam.session_key,
-            _ => &options.environments.key,
-        };
-        let keys = std::iter::once(own).chain(&options.environments.old_keys);
-        let keys = keys.map(|key| key.0.as_str());
-        if own.0.is_empty() {
-            warn!(
-                "environment variables of functions are stored unencrypted: set [environments] key, [iam] session_key or HEARTH_SESSION_KEY"
-            );
-        }
-        // The purpose leaves out the cluster's id, so that a restored state opens in a new cluster
-        // with the same key.
-        Self((!own.0.is_empty()).then(|| Vault::new(keys, "")))
+        Self(encryption::vault(options))
     }
 
     /// The request as it may be written to the log.

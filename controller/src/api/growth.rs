@@ -1,78 +1,95 @@
-//! The size limit of the replicated state. The state is copied, written, sent to new controllers
-//! and read back as a whole, so it has a largest size. A full state accepts only commands that add
-//! next to nothing, above all deletions.
+//! The check of commands against the shares of the replicated state (`crate::shares`). The proposer
+//! checks, not `apply`, so the rule can change without a new level. Concurrent commands may exceed
+//! a share by their own size.
+
+use std::collections::BTreeMap;
 
 use hearth_core::attached::AttachedChange;
 use hearth_core::control::VersionChange;
 use hearth_core::error::{Error, ErrorCode, Result};
-use hearth_core::store::{Content, Documents, Transaction, Write};
+use hearth_core::ids::AccountId;
+use hearth_core::store::{Documents, Sizes, Transaction};
 
 use super::operations::Operations;
+use crate::machine::ReplicatedState;
+use crate::shares::{self, Growth, Service};
 use crate::state::command::Command;
 
-const MIB: u64 = 1024 * 1024;
-/// Size of a snapshot from which on nothing is added. The state may pass it by what is added until
-/// the next snapshot.
-const STATE_MAX_BYTES: u64 = 768 * MIB;
-/// Commands since the last snapshot after which a refusal causes a new one. Only a new snapshot
-/// shows what was deleted. This number is a small part of a state of that size, and large enough to
-/// spare the disk.
-const MEASURED_AFTER: u64 = 100;
-/// The number of bytes by which a transaction may let documents grow in a full state. This is
-/// enough to attach a policy, which may take rights away, and to note that a log group is deleted.
-const DOCUMENTS_GROWTH_BYTES: usize = 512;
+/// Largest growth of a transaction that changes or deletes a document and may use the overdraft,
+/// bytes. It is enough to attach a policy that denies access, or to schedule a deletion.
+const SMALL_CHANGE_BYTES: i64 = 2_048;
+/// Kinds of documents that record the progress of an operation which was already accepted, such as
+/// the deletion of a stack. They may use the overdraft.
+const PROGRESS_KINDS: [&str; 4] = [
+    "cloudformation/event",
+    "cloudformation/resource",
+    "cloudformation/signal",
+    "kit/made",
+];
 
 impl Operations {
-    /// Refuses commands that add to a full state.
+    /// Rejects a command that would exceed a share of the state.
     pub(super) async fn check_growth(&self, command: &Command) -> Result<()> {
-        let state_bytes = self.consensus.snapshot_bytes();
-        if state_bytes < STATE_MAX_BYTES
-            || !self
-                .consensus
-                .read(|machine| adds(command, &machine.state().documents))
-        {
+        let check = |machine: &ReplicatedState| check(machine, command, self.state_max_bytes);
+        if self.consensus.read(check).is_ok() {
             return Ok(());
         }
-        if self.consensus.since_snapshot() >= MEASURED_AFTER
-            && let Err(error) = self.consensus.trigger_snapshot().await
-        {
-            tracing::warn!(%error, "the size of the state cannot be measured");
-        }
-        Err(refusal(state_bytes))
+        // This controller may not have applied the latest deletions yet.
+        self.barrier().await?;
+        self.consensus.read(check)
     }
 }
 
-fn refusal(state_bytes: u64) -> Error {
-    let text = format!(
-        "The cluster's metadata is {} MiB, and nothing is added from {} MiB on. Delete versions, functions or layers that are \
-         not needed.",
-        state_bytes / MIB,
-        STATE_MAX_BYTES / MIB
-    );
-    // Clients do not take this error for a retryable failure.
-    Error::new(ErrorCode::LimitExceeded, text)
+fn check(machine: &ReplicatedState, command: &Command, capacity: u64) -> Result<()> {
+    for growth in growth_of(command, &machine.state().documents) {
+        let checked = machine.usage().check(&growth, capacity);
+        // Clients do not retry after this error.
+        checked.map_err(|full| Error::new(ErrorCode::LimitExceeded, full.to_string()))?;
+    }
+    Ok(())
 }
 
-/// Whether a command may make the state larger by more than a few hundred bytes.
-fn adds(command: &Command, documents: &Documents) -> bool {
+/// Returns the bytes that a command adds to each service. Deletions add none.
+fn growth_of<'a>(command: &'a Command, documents: &Documents) -> Vec<Growth<'a>> {
+    let of_function = |account: &'a AccountId| {
+        vec![Growth {
+            account,
+            service: Service::LAMBDA,
+            bytes: shares::json_bytes(command),
+            may_overdraw: false,
+        }]
+    };
     match command {
-        Command::Once { command, .. } => adds(command, documents),
-        Command::CreateFunction { .. }
-        | Command::UpdateFunctionCode { .. }
-        | Command::UpdateFunctionConfiguration { .. }
-        | Command::ThenPublish { .. } => true,
-        Command::TagFunction { set, .. } => !set.is_empty(),
-        Command::ChangeVersions { change, .. } => matches!(
+        Command::Once { command, .. } => growth_of(command, documents),
+        Command::ThenPublish { first, .. } => growth_of(first, documents),
+        Command::CreateFunction { account, .. }
+        | Command::UpdateFunctionCode { account, .. }
+        | Command::UpdateFunctionConfiguration { account, .. } => of_function(account),
+        Command::TagFunction { account, set, .. } if !set.is_empty() => of_function(account),
+        Command::ChangeVersions {
+            account, change, ..
+        } if matches!(
             **change,
             VersionChange::Publish { .. } | VersionChange::CreateAlias { .. }
-        ),
-        Command::ChangeAttached { change, .. } => attaches(change),
-        Command::Transact { transaction } => grows(transaction, documents),
-        Command::WithDocuments { first, transaction } => {
-            adds(first, documents) || grows(transaction, documents)
+        ) =>
+        {
+            of_function(account)
         }
-        // Nodes and operators need these commands, and some of them set limits that stop functions.
-        Command::Configure { .. }
+        Command::ChangeAttached {
+            account, change, ..
+        } if attaches(change) => of_function(account),
+        Command::Transact { transaction } => growth_of_documents(transaction, documents),
+        Command::WithDocuments { first, transaction } => {
+            let mut growth = growth_of(first, documents);
+            growth.extend(growth_of_documents(transaction, documents));
+            growth
+        }
+        // These add a few hundred bytes at most. Nodes and operators need them, and some of them
+        // set limits that stop functions.
+        Command::TagFunction { .. }
+        | Command::ChangeVersions { .. }
+        | Command::ChangeAttached { .. }
+        | Command::Configure { .. }
         | Command::DeleteFunction { .. }
         | Command::SettleFunction { .. }
         | Command::SetReservedConcurrency { .. }
@@ -86,18 +103,34 @@ fn adds(command: &Command, documents: &Documents) -> bool {
         | Command::UseJoinToken { .. }
         | Command::SetDrain { .. }
         | Command::RaiseLevel { .. }
-        | Command::OwnBlobs { .. } => false,
+        | Command::OwnBlobs { .. } => Vec::new(),
     }
 }
 
-/// Whether a transaction adds more than [`DOCUMENTS_GROWTH_BYTES`] to the documents that it writes.
-fn grows(transaction: &Transaction, documents: &Documents) -> bool {
-    let known = |write: &Write| documents.get(&transaction.account, &write.key);
-    let before = transaction.writes.iter().filter_map(known);
-    let before: usize = before.map(|document| document.content.bytes()).sum();
-    let after = transaction.writes.iter();
-    let after = after.filter_map(|write| write.content.as_ref());
-    after.map(Content::bytes).sum::<usize>() > before + DOCUMENTS_GROWTH_BYTES
+fn growth_of_documents<'a>(transaction: &'a Transaction, documents: &Documents) -> Vec<Growth<'a>> {
+    let account = &transaction.account;
+    // The last write of a key decides its content.
+    let writes = transaction.writes.iter();
+    let writes: BTreeMap<_, _> = writes.map(|write| (&write.key, &write.content)).collect();
+    let mut added: BTreeMap<Service<'a>, i64> = BTreeMap::new();
+    let (mut changes_existing, mut is_progress) = (false, true);
+    for (key, new) in writes {
+        let size = |content| Sizes::of_document(&key.name, content).cast_signed();
+        let old = documents.get(account, key).map(|old| &old.content);
+        *added.entry(Service::of(&key.kind)).or_default() +=
+            new.as_ref().map_or(0, size) - old.map_or(0, size);
+        changes_existing |= old.is_some();
+        is_progress &= PROGRESS_KINDS.contains(&key.kind.as_str());
+    }
+    let total: i64 = added.values().sum();
+    added.retain(|_, bytes| total > 0 && *bytes > 0);
+    let growth = |(service, bytes): (Service<'a>, i64)| Growth {
+        account,
+        service,
+        bytes: bytes.unsigned_abs(),
+        may_overdraw: is_progress || (changes_existing && total <= SMALL_CHANGE_BYTES),
+    };
+    added.into_iter().map(growth).collect()
 }
 
 fn attaches(change: &AttachedChange) -> bool {
@@ -118,71 +151,116 @@ fn attaches(change: &AttachedChange) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
-
-    use hearth_core::store::{Body, Key};
+    use hearth_core::store::{Body, Content, Key, Write};
 
     use super::*;
+    use crate::machine::encode;
+    use crate::raft::Machine as _;
     use crate::state::tests::create;
 
-    fn content(body: &str) -> Content {
-        Content {
+    const CAPACITY: u64 = 2 << 20;
+    const POOL: u64 = CAPACITY / 2;
+
+    /// Returns the command that writes a document of this size, or deletes it.
+    fn write(account: &AccountId, kind: &str, name: &str, bytes: Option<usize>) -> Command {
+        let content = bytes.map(|bytes| Content {
             schema: 1,
-            body: Body::of(&body).unwrap(),
+            body: Body::of(&"a".repeat(bytes)).unwrap(),
             secret: None,
             tags: BTreeMap::new(),
             blobs: Vec::new(),
-        }
+        });
+        let key = Key::new(kind, name);
+        let transaction = Transaction {
+            account: account.clone(),
+            checks: Vec::new(),
+            writes: vec![Write { key, content }],
+        };
+        Command::Transact { transaction }
     }
 
-    fn once(command: Command) -> Command {
-        Command::Once {
-            token: "t".into(),
-            command: Box::new(command),
-        }
+    fn submit(machine: &mut ReplicatedState, command: &Command) -> Result<()> {
+        check(machine, command, CAPACITY)?;
+        machine.apply(machine.applied() + 1, &encode(command));
+        Ok(())
+    }
+
+    /// Creates small documents until one is rejected. Returns the bytes of the kind in the account.
+    fn fill(machine: &mut ReplicatedState, account: &AccountId, kind: &str) -> u64 {
+        let next = |n: u64| write(account, kind, &n.to_string(), Some(400));
+        let error = (0..CAPACITY).find_map(|n| submit(machine, &next(n)).err());
+        assert_eq!(error.unwrap().code, ErrorCode::LimitExceeded);
+        let mut kinds = machine.state().documents.sizes().of_account(account);
+        kinds.find(|one| one.0 == kind).map_or(0, |one| one.1)
+    }
+
+    fn account() -> AccountId {
+        "123456789012".parse().unwrap()
+    }
+
+    fn tenant(number: u32) -> AccountId {
+        format!("{number:012}").parse().unwrap()
     }
 
     #[test]
-    fn a_full_state_takes_deletions_and_small_changes() {
-        let account = || "123456789012".parse().unwrap();
-        let name = || "f".parse().unwrap();
-        let delete = Command::DeleteFunction {
-            account: account(),
-            name: name(),
-        };
-        let tag = |set| Command::TagFunction {
-            account: account(),
-            name: name(),
-            set,
-            remove: vec!["a".into()],
-            revision_id: "r".into(),
-        };
-        let write = |name: &str, bytes: Option<usize>| Transaction {
-            account: account(),
-            checks: Vec::new(),
-            writes: vec![Write {
-                key: Key::new("test/thing", name),
-                content: bytes.map(|bytes| content(&"a".repeat(bytes))),
-            }],
-        };
-        let transact = |transaction| Command::Transact { transaction };
-        let mut documents = Documents::default();
-        documents.write(1, &write("known", Some(5_000)));
-        let tags = BTreeMap::from([("a".to_owned(), "b".to_owned())]);
-        let table = [
-            (create("f"), true),
-            (tag(tags), true),
-            (tag(BTreeMap::new()), false),
-            (delete, false),
-            (transact(write("known", None)), false),
-            (transact(write("known", Some(5_100))), false),
-            (transact(write("known", Some(6_000))), true),
-            (transact(write("new", Some(100))), false),
-            (transact(write("new", Some(1_000))), true),
-        ];
-        for (command, is_refused) in table {
-            let command = once(command);
-            assert_eq!(adds(&command, &documents), is_refused, "{command:?}");
+    fn one_service_leaves_room_for_other_services_and_accounts() {
+        let mut machine = ReplicatedState::default();
+        let users = fill(&mut machine, &tenant(1), "cognito/user");
+        assert!((POOL / 2 - 1_000..=POOL / 2).contains(&users), "{users}");
+        for number in 2..10 {
+            assert!(fill(&mut machine, &tenant(number), "cognito/user") > 0);
         }
+        let stacks = fill(&mut machine, &tenant(2), "cloudformation/stack");
+        assert!(stacks > POOL / 10, "{stacks}");
+    }
+
+    #[test]
+    fn one_account_leaves_room_for_others_and_all_leave_the_reserve() {
+        let mut machine = ReplicatedState::default();
+        let kinds = ["a/a", "b/b", "c/c", "d/d", "lambda/durable-journal"];
+        let used: u64 = kinds
+            .map(|kind| fill(&mut machine, &account(), kind))
+            .iter()
+            .sum();
+        assert!(used < POOL / 5 * 4, "{used}");
+        assert!(fill(&mut machine, &tenant(1), "e/e") > POOL / 10);
+        let last = (2..100).find(|n| fill(&mut machine, &tenant(*n), "f/f") == 0);
+        assert!(last.is_some(), "the pool is full at last");
+        assert_eq!(check(&machine, &create("f"), CAPACITY), Ok(()));
+        assert!(fill(&mut machine, &account(), "lambda/layer-version") > POOL / 3);
+        assert!(check(&machine, &create("f"), CAPACITY - 10_000).is_err());
+        assert!(fill(&mut machine, &account(), "iam/entity") > POOL / 5);
+    }
+
+    #[test]
+    fn a_full_share_accepts_deletions_and_a_limited_amount_of_small_changes() {
+        let mut machine = ReplicatedState::default();
+        let stack = |name: &str, bytes| write(&account(), "cloudformation/stack", name, bytes);
+        fill(&mut machine, &account(), "cloudformation/stack");
+        assert!(submit(&mut machine, &stack("0", Some(5_000))).is_err());
+        assert_eq!(submit(&mut machine, &stack("0", Some(1_000))), Ok(()));
+        let events = fill(&mut machine, &account(), "cloudformation/event");
+        assert!((POOL / 20..POOL / 15).contains(&events), "{events}");
+        assert!(submit(&mut machine, &stack("0", Some(2_000))).is_err());
+        assert_eq!(submit(&mut machine, &stack("0", Some(1_000))), Ok(()));
+        for number in 0..200 {
+            assert_eq!(
+                submit(&mut machine, &stack(&number.to_string(), None)),
+                Ok(())
+            );
+        }
+        assert_eq!(submit(&mut machine, &stack("new", Some(400))), Ok(()));
+    }
+
+    #[test]
+    fn the_usage_after_commands_equals_that_of_their_snapshot() {
+        let mut machine = ReplicatedState::default();
+        for (index, command) in (1..).zip(crate::state::golden_log::everything()) {
+            machine.apply(index, &encode(&command));
+            let mut restored = ReplicatedState::default();
+            restored.restore(&machine.snapshot()).unwrap();
+            assert_eq!(machine.usage(), restored.usage(), "{command:?}");
+        }
+        assert!(machine.usage().percent(1_000) > 0);
     }
 }

@@ -36,6 +36,8 @@ pub(crate) struct Operations {
     /// The store that must have the code before a function names it.
     pub(crate) blobs: Arc<dyn BlobStore>,
     pub(crate) environments: Arc<Environments>,
+    /// The size of the replicated state that accounts and services share.
+    pub(crate) state_max_bytes: u64,
 }
 
 impl Operations {

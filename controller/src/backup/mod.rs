@@ -3,15 +3,16 @@
 //!
 //! ```text
 //! manifest.json     format, cluster, index, and path, bytes and SHA-256 of each member below
-//! metadata.json     the replicated state, as snapshots hold it
+//! metadata.json     the replicated state, as snapshots hold it; encrypted if the cluster has a key
 //! blobs/<sha256>    code, one member each, in order of their digests
 //! digest.sha256     SHA-256 of everything before this member's header, hexadecimal, and a line feed
 //! ```
 //!
 //! The last 2,048 bytes (that member and the end of a tar) follow from the digest, so any flipped
-//! bit is noticed. The file has everything that the metadata has, including the environment
-//! variables of functions. It has no credentials.
+//! bit is noticed. The file can be verified without the key. It has no credentials.
 
+mod metadata;
+mod pending;
 mod read;
 mod restore;
 mod stream;
@@ -21,6 +22,9 @@ use sha2::{Digest as _, Sha256};
 
 use crate::blobs::{BlobError, Digest};
 
+pub(crate) use metadata::encrypt;
+pub(crate) use pending::Pending;
+pub use pending::{check_key, is_pending};
 pub use read::{VerifyError, verify};
 pub use restore::{NewCluster, RestoreError, Restored, restore};
 pub(crate) use stream::{Taken, file};

@@ -1,6 +1,6 @@
 //! The restoration of a backup into the data directory of a single controller. Functions, quotas
 //! and tags are kept. Workers, their permits, and the other controllers are not kept, since they
-//! belonged to the lost cluster.
+//! belonged to the lost cluster. The controller's first start completes the work ([`Pending`]).
 
 use std::fs;
 use std::io::{self, SeekFrom};
@@ -12,17 +12,10 @@ use hearth_node::data_dir::{DataDir, DataDirError, Identity};
 use tokio::io::{AsyncReadExt as _, AsyncSeekExt as _};
 
 use super::read::{self, Contents, VerifyError};
-use super::{Manifest, Member};
+use super::{Manifest, Member, Pending, metadata};
 use crate::blobs::{BlobError, BlobStore as _, BlobStream, CHUNK_BYTES, Digest, LocalBlobs};
-use crate::machine::ReplicatedState;
-use crate::raft::{self, Machine as _, SeedError};
-
-/// Number of log indexes that stay free after the backup's. Nodes of the old cluster may remember
-/// changes that were made after the backup, and their indexes are in this range. So no number of
-/// the restored cluster has two meanings.
-const INDEX_GAP: u64 = 1 << 40;
-/// Number of terms that stay free, for the same reason.
-const TERM_GAP: u64 = 1 << 32;
+use crate::encryption::KEY_ADVICE;
+use crate::raft::{self, SeedError};
 
 /// The new cluster that is made from a backup: one controller.
 #[derive(Clone, Debug)]
@@ -44,7 +37,7 @@ pub struct Restored {
     pub manifest: Manifest,
     /// The cluster's new id.
     pub cluster_id: String,
-    /// Accounts that have functions.
+    /// Tenants' accounts that have functions.
     pub accounts: Vec<AccountId>,
 }
 
@@ -60,6 +53,9 @@ pub enum RestoreError {
     /// This release does not understand the metadata.
     #[error("the metadata of the backup cannot be read")]
     Metadata(#[source] raft::RestoreError),
+    /// None of the controller's keys decrypts the metadata.
+    #[error("the backup is encrypted with another key. {KEY_ADVICE}")]
+    Key,
     /// The directory cannot be written.
     #[error("cannot write {}", path.display())]
     Io {
@@ -92,32 +88,26 @@ pub async fn restore(
         return Err(RestoreError::NotEmpty(new.data_dir.clone()));
     }
     let contents = read::contents(file, progress).map_err(RestoreError::Verify)?;
-    let metadata = metadata(file, &contents).await?;
-    let mut machine = ReplicatedState::default();
-    machine.restore(&metadata).map_err(RestoreError::Metadata)?;
-    let term = contents.manifest.term.max(machine.state().leader_term) + TERM_GAP;
-    let index = contents.manifest.applied_index + INDEX_GAP;
-    machine.detach(index, term);
-    if new.cluster_id.is_some() {
-        machine.leave_blobs();
-    }
-
+    let metadata = read_metadata(file, &contents).await?;
+    let mut accounts = metadata::accounts(&metadata).map_err(RestoreError::Metadata)?;
+    accounts.retain(|account| !account.is_platform());
     let cluster_id = new.cluster_id.as_ref();
     let restored = Restored {
         cluster_id: cluster_id.unwrap_or(&contents.manifest.cluster_id).clone(),
-        accounts: machine.state().functions.accounts().cloned().collect(),
+        accounts,
         manifest: contents.manifest.clone(),
     };
-    let state = raft::Seed {
+    let pending = Pending {
         node_id: new.node_id,
         cluster_id: restored.cluster_id.clone(),
+        is_new_cluster: new.cluster_id.is_some(),
         addr: new.addr.clone(),
-        term,
-        index,
-        state: machine.snapshot().into(),
+        term: contents.manifest.term,
+        index: contents.manifest.applied_index,
+        metadata,
     };
     let existed = new.data_dir.exists();
-    let written = write(file, &contents, new, &state, progress).await;
+    let written = write(file, &contents, new, &pending, progress).await;
     if let Err(error) = written {
         clear(&new.data_dir, existed);
         return Err(error);
@@ -131,7 +121,7 @@ async fn write(
     file: &Path,
     contents: &Contents,
     new: &NewCluster,
-    state: &raft::Seed,
+    pending: &Pending,
     progress: &mut (dyn FnMut(u64, u64) + Send),
 ) -> Result<(), RestoreError> {
     let dir = DataDir::open(&new.data_dir).map_err(RestoreError::DataDir)?;
@@ -147,16 +137,16 @@ async fn write(
         done += member.bytes;
         progress(done, total);
     }
-    raft::seed(&new.data_dir.join("raft"), state).map_err(RestoreError::Seed)?;
+    pending.save(&new.data_dir)?;
     dir.claim(&Identity {
-        cluster_id: state.cluster_id.clone(),
+        cluster_id: pending.cluster_id.clone(),
         role: "controller".to_owned(),
         node: new.node_id.to_string(),
     })
     .map_err(RestoreError::DataDir)
 }
 
-async fn metadata(file: &Path, contents: &Contents) -> Result<Vec<u8>, RestoreError> {
+async fn read_metadata(file: &Path, contents: &Contents) -> Result<Vec<u8>, RestoreError> {
     let (Some(member), Some(offset)) =
         (contents.manifest.members.first(), contents.offsets.first())
     else {
@@ -222,7 +212,7 @@ fn clear(dir: &Path, existed: bool) {
     }
 }
 
-fn failed(path: &Path) -> impl FnOnce(io::Error) -> RestoreError {
+pub(super) fn failed(path: &Path) -> impl FnOnce(io::Error) -> RestoreError {
     let path = path.to_owned();
     move |source| RestoreError::Io { path, source }
 }

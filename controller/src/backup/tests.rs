@@ -13,6 +13,7 @@ use tempfile::TempDir;
 use super::*;
 use crate::blobs::{BlobStore, LocalBlobs};
 use crate::machine::{self, ReplicatedState};
+use crate::raft::storage::MachineStorage;
 use crate::raft::{self, Consensus, Machine as _};
 use crate::state::command::Command;
 
@@ -195,6 +196,10 @@ async fn a_restored_directory_is_a_cluster_of_one_that_goes_on() {
     for code in CODES {
         assert_eq!(blobs.get(Digest::of(code)).await.unwrap(), code);
     }
+    let mut pending = Pending::load(&new.data_dir).unwrap().unwrap();
+    pending.decrypt(None).unwrap();
+    pending.complete(&new.data_dir, &MachineStorage).unwrap();
+    assert!(Pending::load(&new.data_dir).unwrap().is_none());
     let peers = BTreeMap::from([(1, new.addr.clone())]);
     let raft_dir = new.data_dir.join("raft");
     let open = || {

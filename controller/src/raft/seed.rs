@@ -10,7 +10,7 @@ use hearth_node::random::{Random as _, SystemRandom};
 use openraft::vote::RaftVote as _;
 
 use super::snapshot::{SnapshotError, Snapshots};
-use super::storage::{MachineStorage, Storage as _};
+use super::storage::Storage;
 use super::store::{self, OpenError, Owner};
 use super::types::{LeaderId, LogId, Member, Membership, SnapshotMeta, StoredMembership, Vote};
 
@@ -49,7 +49,7 @@ pub enum SeedError {
 }
 
 /// Writes `seed` into the empty directory `dir`. The data is durable when this returns. Blocks.
-pub fn seed(dir: &Path, seed: &Seed) -> Result<(), SeedError> {
+pub fn seed(storage: &dyn Storage, dir: &Path, seed: &Seed) -> Result<(), SeedError> {
     let leader_id = LeaderId {
         term: seed.term,
         node_id: seed.node_id,
@@ -70,7 +70,6 @@ pub fn seed(dir: &Path, seed: &Seed) -> Result<(), SeedError> {
         last_log_id: Some(log_id),
         last_membership: StoredMembership::new(Some(log_id), membership),
     };
-    let storage = MachineStorage;
     let snapshots =
         Snapshots::open(storage.files(), &dir.join("snapshots")).map_err(SeedError::Snapshots)?;
     snapshots
@@ -83,5 +82,5 @@ pub fn seed(dir: &Path, seed: &Seed) -> Result<(), SeedError> {
         cluster_id: seed.cluster_id.clone(),
         new_disk: disk,
     };
-    store::seed(&storage, &log, &owner, &vote).map_err(SeedError::Log)
+    store::seed(storage, &log, &owner, &vote).map_err(SeedError::Log)
 }

@@ -216,8 +216,13 @@ impl Snapshots {
         &self,
         path: &Path,
     ) -> Result<Result<(SnapshotMeta, Bytes), FormatError>, SnapshotError> {
-        let file = Bytes::from(self.files.read(path).map_err(failed("read", path))?);
-        Ok(snapshot_file::parse(&file))
+        match self.files.read(path) {
+            Ok(file) => Ok(snapshot_file::parse(&file.into())),
+            Err(error) if error.kind() == io::ErrorKind::InvalidData => {
+                Ok(Err(FormatError::Checksum))
+            }
+            Err(error) => Err(failed("read", path)(error)),
+        }
     }
 
     fn newest_first(&self) -> Result<Vec<PathBuf>, SnapshotError> {

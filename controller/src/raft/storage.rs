@@ -73,7 +73,7 @@ pub trait Files: Debug + Send + Sync + 'static {
     /// Returns the paths in a directory, in any order.
     fn list(&self, dir: &Path) -> io::Result<Vec<PathBuf>>;
 
-    /// Returns the contents of a file.
+    /// Returns the contents of a file. The error for damage is [`io::ErrorKind::InvalidData`].
     fn read(&self, path: &Path) -> io::Result<Vec<u8>>;
 
     /// Writes a new file and syncs its contents.

@@ -22,6 +22,7 @@ use crate::api::roles::Issuer;
 use crate::api::sources::Sources;
 use crate::api::trust::TrustService;
 use crate::blobs::BlobPeerService;
+use crate::encryption;
 use crate::joining::Joining;
 use crate::leader;
 use crate::mirror::Copies;
@@ -154,6 +155,8 @@ impl Parts {
             store: Arc::clone(&stores.store),
             is_shared: self.options.blobs.store == BlobStoreKind::S3,
             running: stores.backups.clone(),
+            vault: encryption::vault(&self.options).map(Arc::new),
+            random: self.seams.random.clone(),
             stop: self.shutdown.token(),
         }
     }
@@ -166,6 +169,7 @@ impl Parts {
             metrics: Arc::clone(&self.metrics),
             blobs: Arc::clone(&stores.store),
             environments: Arc::new(Environments::new(&self.options)),
+            state_max_bytes: self.options.raft.state_bytes.0,
         }
     }
 

@@ -6,8 +6,8 @@ use std::ops::Bound::{Excluded, Included, Unbounded};
 use serde::{Deserialize, Serialize, Serializer};
 
 use super::{
-    Blob, ChangedDocument, Check, Conflict, Document, DocumentQuery, Key, Prefix, Transaction,
-    Write,
+    Blob, ChangedDocument, Check, Conflict, Document, DocumentQuery, Key, Prefix, Sizes,
+    Transaction, Write,
 };
 use crate::ids::AccountId;
 use crate::planted::{self, Bug};
@@ -31,13 +31,23 @@ pub struct Documents {
     all: All,
     /// Documents that refer to blobs. This index follows from `all`.
     with_blobs: BTreeMap<AccountId, BTreeSet<Key>>,
+    sizes: Sizes,
 }
 
 impl From<All> for Documents {
     fn from(all: All) -> Self {
         let mut with_blobs: BTreeMap<AccountId, BTreeSet<Key>> = BTreeMap::new();
+        let mut sizes = Sizes::default();
         for (account, own) in &all {
             for (kind, of_kind) in own {
+                for (name, document) in of_kind {
+                    sizes.replace(
+                        account,
+                        &Key::new(kind, name),
+                        None,
+                        Some(&document.content),
+                    );
+                }
                 let found = of_kind
                     .iter()
                     .filter(|(_, one)| !one.content.blobs.is_empty());
@@ -47,7 +57,11 @@ impl From<All> for Documents {
                 }
             }
         }
-        Self { all, with_blobs }
+        Self {
+            all,
+            with_blobs,
+            sizes,
+        }
     }
 }
 
@@ -127,6 +141,13 @@ impl Documents {
     fn write_one(&mut self, account: &AccountId, revision: u64, write: &Write) {
         let Key { kind, name } = &write.key;
         self.index_blobs(account, write);
+        let old = self
+            .all
+            .get(account)
+            .and_then(|own| own.get(kind)?.get(name));
+        let old = old.map(|document| &document.content);
+        let new = write.content.as_ref();
+        self.sizes.replace(account, &write.key, old, new);
         if let Some(content) = &write.content {
             let content = content.clone();
             let own = self.all.entry(account.clone()).or_default();
@@ -175,6 +196,11 @@ impl Documents {
     pub fn blobs(&self) -> impl Iterator<Item = &Blob> {
         let accounts = self.with_blobs.keys();
         accounts.flat_map(|account| self.blobs_of(account))
+    }
+
+    /// Returns the bytes that the documents occupy.
+    pub fn sizes(&self) -> &Sizes {
+        &self.sizes
     }
 
     /// Returns the accounts that have documents.

@@ -7,9 +7,11 @@
 
 mod document;
 mod documents;
+mod sizes;
 
 pub use document::{Blob, Body, Content, Document, Secret, Stored};
 pub use documents::{Documents, Page};
+pub use sizes::Sizes;
 
 use serde::{Deserialize, Serialize};
 

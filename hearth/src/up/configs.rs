@@ -6,7 +6,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
-use hearth_node::config::HumanDuration;
+use hearth_node::config::{HumanDuration, Secret};
+use hearth_node::credentials::session_key;
 use hearth_node::data_dir::write_atomic;
 use hearth_node::telemetry::TelemetryOptions;
 use hearth_node::tls::{TlsMode, TlsOptions};
@@ -15,7 +16,7 @@ use serde::de::DeserializeOwned;
 
 use super::plan::{Cluster, Node, Role};
 use crate::cli::{AuthMode, UpArgs, UpNetwork, UpTls};
-use crate::credentials::Credentials;
+use crate::credentials::{self, Credentials};
 use crate::trust::ca::CaDir;
 use hearth_worker::{NetworkMode, NetworkOptions, usable_memory_mib};
 
@@ -105,7 +106,15 @@ pub(crate) fn controller(
         telemetry: telemetry(args, node),
         ..hearth_controller::Options::default()
     };
-    overlaid(args, node.role, options)
+    let mut options = overlaid(args, node.role, options)?;
+    // The data may be from a start with the stored credentials, which the environment now overrides.
+    if credentials::from_env()?.is_some()
+        && let Some(stored) = credentials::stored(&args.data_dir.join("credentials.json"))
+    {
+        let key = Secret(session_key(&stored.secret_access_key));
+        options.environments.old_keys.push(key);
+    }
+    Ok(options)
 }
 
 pub(crate) fn worker(

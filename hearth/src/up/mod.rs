@@ -6,6 +6,7 @@ mod configs;
 mod logs;
 mod plan;
 mod ready;
+mod restored;
 mod screen;
 mod single;
 mod storage;
@@ -56,6 +57,7 @@ pub(crate) async fn run(mut args: UpArgs) -> anyhow::Result<()> {
     check_free(&cluster, known, &seams).await?;
     certify(&args, &cluster, &seams)?;
     let credentials = credentials::load_or_create(&args.data_dir.join("credentials.json"), &seams)?;
+    Box::pin(restored::check_key(&args, &cluster, &credentials, &seams)).await?;
     let storage = storage::start(&mut args, &cluster, &credentials, &seams).await?;
     if let Some(file) = &args.ready_file {
         // The file of an earlier run is out of date.

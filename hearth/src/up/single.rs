@@ -70,9 +70,7 @@ async fn start(announcement: &Announcement<'_>, seams: &Seams) -> anyhow::Result
     };
     let mut options = configs::controller(args, cluster, node(Role::Controller)?)?;
     let derived = Secret(session_key(&credentials.secret_access_key));
-    let other = settle_session_key(&mut options.iam.session_key, &derived);
-    options.environments.old_keys.extend(other);
-    sealed_keys::open(&mut options.environments, &options.region, seams).await?;
+    sealed_keys::resolve(&mut options, &derived, seams).await?;
     let keep_controller = role::keep_controller(&options, seams).await?;
     let controller = hearth_controller::start(options, seams.clone())
         .await

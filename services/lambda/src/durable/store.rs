@@ -1,6 +1,6 @@
 //! The stored form of executions: a document for each, and the pages of its journal. A page of more
-//! than some kilobytes is a blob. A checkpoint is one transaction, and it is refused if another
-//! writer was faster.
+//! than some kilobytes is an encrypted blob. A checkpoint is one transaction, and it is refused if
+//! another writer was faster.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -9,6 +9,8 @@ use hearth_aws_protocol::ApiError;
 use hearth_core::ids::Digest;
 use hearth_core::store::{Blob, Stored};
 use hearth_kit::{Context, Found, New, Plan, too_many_writers};
+use hearth_node::config::Secret;
+use hearth_node::credentials::Vault;
 use hearth_routing::Budget;
 use serde::{Deserialize, Serialize};
 use sha2::Digest as _;
@@ -29,12 +31,21 @@ const KNOWN_MAX: usize = 64;
 const KNOWN_BYTES_MAX: usize = 1 << 20;
 /// The number of transactions that are tried.
 const ATTEMPTS: usize = 20;
+const UNREADABLE: &str = "A page of the execution's journal cannot be read.";
+/// The length of the key of an encrypted page, in bytes.
+const KEY_BYTES: usize = 32;
 
 /// A page of a journal.
 #[derive(Debug, Serialize, Deserialize)]
 enum Page {
     Whole(Vec<Entry>),
+    /// Plain text, as earlier releases wrote it.
     Blob(Blob),
+    /// Blobs are not encrypted at rest, but documents are. So the blob has its own key.
+    Encrypted {
+        blob: Blob,
+        key: Secret,
+    },
 }
 
 impl Stored for Page {
@@ -43,7 +54,7 @@ impl Stored for Page {
     fn blobs(&self) -> Vec<Blob> {
         match self {
             Self::Whole(_) => Vec::new(),
-            Self::Blob(blob) => vec![*blob],
+            Self::Blob(blob) | Self::Encrypted { blob, .. } => vec![*blob],
         }
     }
 }
@@ -100,23 +111,32 @@ pub(super) async fn journal(cx: &Context, head: &Head) -> Result<Vec<Entry>, Api
     let memory = Budget::new(READ_MAX);
     let mut entries = Vec::new();
     for page in pages {
-        match page {
-            Page::Whole(own) => entries.extend(own),
-            Page::Blob(blob) => {
-                let blobs = &lambda(cx).code.blobs;
-                let (content, _share) =
-                    blobs.get(&blob.digest, &memory).await.map_err(api_error)?;
-                let own: Vec<Entry> = serde_json::from_slice(&content).map_err(unreadable)?;
+        let (blob, key) = match page {
+            Page::Whole(own) => {
                 entries.extend(own);
+                continue;
             }
-        }
+            Page::Blob(blob) => (blob, None),
+            Page::Encrypted { blob, key } => (blob, Some(key)),
+        };
+        let blobs = &lambda(cx).code.blobs;
+        let (content, _share) = blobs.get(&blob.digest, &memory).await.map_err(api_error)?;
+        let own: Result<Vec<Entry>, _> = match key {
+            None => serde_json::from_slice(&content),
+            Some(key) => {
+                let vault = Vault::new([&*key.0], "");
+                let plain = vault.open(Page::KIND, &String::from_utf8_lossy(&content));
+                let plain = plain.ok_or_else(|| ApiError::new(codes::SERVICE, UNREADABLE))?;
+                serde_json::from_slice(&plain)
+            }
+        };
+        entries.extend(own.map_err(unreadable)?);
     }
     Ok(entries)
 }
 
 fn unreadable(error: serde_json::Error) -> ApiError {
-    let text = "A page of the execution's journal cannot be read.";
-    ApiError::new(codes::SERVICE, text).with_source(error)
+    ApiError::new(codes::SERVICE, UNREADABLE).with_source(error)
 }
 
 /// Reads the operations of an execution.
@@ -266,11 +286,16 @@ async fn put_page(
     let page = if content.len() <= PAGE_MAX {
         Page::Whole(entries.to_vec())
     } else {
+        let random = &lambda(cx).seams.random;
+        let key = Secret(hex::encode(random.bytes(KEY_BYTES)));
+        let content = Vault::new([&*key.0], "").seal(Page::KIND, &content, random);
+        let content = content.ok_or_else(|| ApiError::new(codes::SERVICE, UNREADABLE))?;
         let digest = Digest(sha2::Sha256::digest(&content).into());
         let size_bytes = u64::try_from(content.len()).unwrap_or(u64::MAX);
         let stored = lambda(cx).code.blobs.put(&digest, Bytes::from(content));
         stored.await.map_err(api_error)?;
-        Page::Blob(Blob { digest, size_bytes })
+        let blob = Blob { digest, size_bytes };
+        Page::Encrypted { blob, key }
     };
     let new = New {
         name,

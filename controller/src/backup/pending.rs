@@ -1,0 +1,122 @@
+//! The second half of a restoration. `hearth restore` has no key, so it stores the metadata as the
+//! backup has it. The controller decrypts it at its first start and creates its log from it.
+
+use std::fs::{self, File};
+use std::io;
+use std::path::Path;
+
+use hearth_node::credentials::Vault;
+use hearth_node::data_dir::write_atomic;
+use serde::{Deserialize, Serialize};
+
+use super::metadata;
+use super::restore::{RestoreError, failed};
+use crate::encryption;
+use crate::machine::ReplicatedState;
+use crate::options::Options;
+use crate::raft::storage::Storage;
+use crate::raft::{self, Machine as _};
+
+/// The file in the data directory: one line of JSON, and then the metadata.
+const FILE: &str = "restore.pending";
+/// Number of log indexes that stay free after the backup's. Nodes of the old cluster may remember
+/// changes that were made after the backup, and their indexes are in this range. So no number of
+/// the restored cluster has two meanings.
+const INDEX_GAP: u64 = 1 << 40;
+/// Number of terms that stay free, for the same reason.
+const TERM_GAP: u64 = 1 << 32;
+
+/// A restored backup that no controller has loaded yet. All methods block.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Pending {
+    pub(super) node_id: u64,
+    pub(super) cluster_id: String,
+    /// Whether the cluster has another id than the one of the backup.
+    pub(super) is_new_cluster: bool,
+    pub(super) addr: String,
+    /// The term of the backup.
+    pub(super) term: u64,
+    /// The log index of the backup.
+    pub(super) index: u64,
+    #[serde(skip)]
+    pub(super) metadata: Vec<u8>,
+}
+
+/// Whether a data directory has a restored backup that no controller has loaded yet.
+pub fn is_pending(dir: &Path) -> bool {
+    dir.join(FILE).exists()
+}
+
+/// Checks that a controller with these options can decrypt its restored backup, if it has one. Blocks.
+pub fn check_key(options: &Options) -> Result<(), RestoreError> {
+    let vault = encryption::vault(options);
+    Pending::load(&options.data_dir)?.map_or(Ok(()), |mut pending| pending.decrypt(vault.as_ref()))
+}
+
+impl Pending {
+    pub(super) fn save(&self, dir: &Path) -> Result<(), RestoreError> {
+        let header = serde_json::to_vec(self).expect("texts have no failing serializers");
+        let (path, content) = (
+            dir.join(FILE),
+            [&header[..], b"\n", &self.metadata].concat(),
+        );
+        write_atomic(&path, &content, 0o600).map_err(failed(&path))
+    }
+
+    /// Returns the pending restoration of a data directory, if it has one.
+    pub(crate) fn load(dir: &Path) -> Result<Option<Self>, RestoreError> {
+        let path = dir.join(FILE);
+        let mut content = match fs::read(&path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+            read => read.map_err(failed(&path))?,
+        };
+        let newline = content.iter().position(|byte| *byte == b'\n');
+        let metadata = content.split_off(newline.map_or(0, |at| at + 1));
+        let header: Self = serde_json::from_slice(&content)
+            .map_err(|error| RestoreError::Metadata(raft::RestoreError(error.to_string())))?;
+        Ok(Some(Self { metadata, ..header }))
+    }
+
+    /// Decrypts the metadata in memory.
+    pub(crate) fn decrypt(&mut self, vault: Option<&Vault>) -> Result<(), RestoreError> {
+        let decrypted = metadata::decrypt(std::mem::take(&mut self.metadata), vault);
+        self.metadata = decrypted.ok_or(RestoreError::Key)?;
+        Ok(())
+    }
+
+    /// Creates the log and the snapshot from the decrypted metadata, and deletes the pending file.
+    /// After a crash in between, the next start does all of it again.
+    pub(crate) fn complete(self, dir: &Path, storage: &dyn Storage) -> Result<(), RestoreError> {
+        let mut machine = ReplicatedState::default();
+        machine
+            .restore(&self.metadata)
+            .map_err(RestoreError::Metadata)?;
+        let term = self.term.max(machine.state().leader_term) + TERM_GAP;
+        let index = self.index + INDEX_GAP;
+        machine.detach(index, term);
+        if self.is_new_cluster {
+            machine.leave_blobs();
+        }
+        let seed = raft::Seed {
+            node_id: self.node_id,
+            cluster_id: self.cluster_id,
+            addr: self.addr,
+            term,
+            index,
+            state: machine.snapshot().into(),
+        };
+        let raft_dir = dir.join("raft");
+        if raft_dir.exists() {
+            fs::remove_dir_all(&raft_dir).map_err(failed(&raft_dir))?;
+        }
+        raft::seed(storage, &raft_dir, &seed).map_err(RestoreError::Seed)?;
+        let sync = |dir: &Path| File::open(dir)?.sync_all();
+        let finish = || {
+            sync(&raft_dir)?;
+            sync(dir)?;
+            fs::remove_file(dir.join(FILE))?;
+            sync(dir)
+        };
+        finish().map_err(failed(dir))
+    }
+}

@@ -1,0 +1,114 @@
+//! The storage that encrypts the values of logs and the contents of files. The marks of a log stay
+//! plain text: they have votes, indexes and the ids of the node and the cluster.
+
+use std::io;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::cipher::Cipher;
+use crate::raft::storage::{Files, LogChange, LogEngine, LogKey, LogValues, Storage};
+
+/// The context of files. It does not have their names, since files are renamed.
+const FILE_CONTEXT: &[u8] = b"file";
+
+/// A [`Storage`], a [`LogEngine`] or [`Files`] with encryption.
+#[derive(Debug)]
+pub(super) struct Encrypted<T: ?Sized> {
+    inner: Arc<T>,
+    cipher: Arc<Cipher>,
+}
+
+impl Encrypted<dyn Storage> {
+    pub(super) fn new(inner: Arc<dyn Storage>, cipher: Cipher) -> Self {
+        let cipher = Arc::new(cipher);
+        Self { inner, cipher }
+    }
+
+    pub(super) fn wrap<T: ?Sized>(&self, inner: Arc<T>) -> Arc<Encrypted<T>> {
+        let cipher = Arc::clone(&self.cipher);
+        Arc::new(Encrypted { inner, cipher })
+    }
+}
+
+impl Storage for Encrypted<dyn Storage> {
+    fn open_log(&self, dir: &Path) -> io::Result<Arc<dyn LogEngine>> {
+        let log = self.wrap::<dyn LogEngine>(self.inner.open_log(dir)?);
+        Ok(log)
+    }
+
+    fn open_message_log(&self, dir: &Path) -> io::Result<Arc<dyn LogEngine>> {
+        let log = self.wrap::<dyn LogEngine>(self.inner.open_message_log(dir)?);
+        Ok(log)
+    }
+
+    fn files(&self) -> Arc<dyn Files> {
+        self.wrap::<dyn Files>(self.inner.files())
+    }
+
+    fn simulated_sync(&self) -> Option<Duration> {
+        self.inner.simulated_sync()
+    }
+}
+
+impl LogEngine for Encrypted<dyn LogEngine> {
+    fn mark(&self, key: &[u8]) -> io::Result<Option<Vec<u8>>> {
+        self.inner.mark(key)
+    }
+
+    fn set_marks(&self, marks: &[(&[u8], Option<&[u8]>)]) -> io::Result<()> {
+        self.inner.set_marks(marks)
+    }
+
+    fn write(&self, mut changes: Vec<LogChange>) -> io::Result<()> {
+        for (key, value) in &mut changes {
+            if let Some(value) = value {
+                *value = self.cipher.encrypt(key, &[value])?;
+            }
+        }
+        self.inner.write(changes)
+    }
+
+    fn range(&self, keys: Range<LogKey>) -> LogValues<'_> {
+        Box::new(self.inner.range(keys).map(|item| {
+            let (key, value) = item?;
+            Ok((key, self.cipher.decrypt(&key, value)?))
+        }))
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        self.inner.sync()
+    }
+}
+
+impl Files for Encrypted<dyn Files> {
+    fn make_dir(&self, dir: &Path) -> io::Result<()> {
+        self.inner.make_dir(dir)
+    }
+
+    fn list(&self, dir: &Path) -> io::Result<Vec<PathBuf>> {
+        self.inner.list(dir)
+    }
+
+    fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
+        self.cipher.decrypt(FILE_CONTEXT, self.inner.read(path)?)
+    }
+
+    fn write_synced(&self, path: &Path, parts: &[&[u8]]) -> io::Result<()> {
+        let encrypted = self.cipher.encrypt(FILE_CONTEXT, parts)?;
+        self.inner.write_synced(path, &[&encrypted])
+    }
+
+    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        self.inner.rename(from, to)
+    }
+
+    fn remove(&self, path: &Path) -> io::Result<()> {
+        self.inner.remove(path)
+    }
+
+    fn sync_dir(&self, dir: &Path) -> io::Result<()> {
+        self.inner.sync_dir(dir)
+    }
+}

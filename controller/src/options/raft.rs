@@ -1,0 +1,40 @@
+//! The options of consensus.
+
+use hearth_node::config::{HumanDuration, HumanSize};
+use serde::{Deserialize, Serialize};
+
+/// The Raft log.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct RaftOptions {
+    /// Time after which an operation gives up. Default 5s.
+    pub request_timeout: HumanDuration,
+    /// Commands between two snapshots. Default 5000 commands.
+    pub snapshot_every: u64,
+    /// Commands kept behind the newest snapshot, at least 1.2 x `snapshot_every`. Default 6000
+    /// commands.
+    pub keep_applied: u64,
+    /// Largest size of the replicated state, which accounts and services share. Default 768MiB.
+    pub state_bytes: HumanSize,
+}
+
+impl RaftOptions {
+    /// Returns the number of commands kept behind the newest snapshot. The snapshot before it can
+    /// replace it only if the log goes on from there. Snapshots are made a little later than they
+    /// are due.
+    pub(crate) fn kept(&self) -> u64 {
+        let between = self.snapshot_every.saturating_add(self.snapshot_every / 5);
+        self.keep_applied.max(between)
+    }
+}
+
+impl Default for RaftOptions {
+    fn default() -> Self {
+        Self {
+            request_timeout: HumanDuration::from_secs(5),
+            snapshot_every: 5_000,
+            keep_applied: 6_000,
+            state_bytes: HumanSize(768 << 20),
+        }
+    }
+}

@@ -1,0 +1,187 @@
+//! The shares of accounts and services in the replicated state (docs/adr/0043).
+//!
+//! The state is copied, written and sent to new controllers as a whole, so its size is limited. One
+//! half is a pool for IAM and Lambda, and the other half a pool for all other services. Within a
+//! pool, a share is a multiple of the free bytes, so no one consumer can fill the pool (dynamic
+//! thresholds: Choudhury and Hahne, 1998).
+
+use std::collections::BTreeMap;
+use std::io;
+
+use hearth_core::function::Function;
+use hearth_core::ids::AccountId;
+use hearth_core::name::FunctionName;
+use hearth_core::store::Sizes;
+use serde::Serialize;
+
+/// Each service of each account is guaranteed the pool's size divided by this number, unless the
+/// pool is full.
+const GUARANTEED_DIVISOR: u64 = 256;
+/// The overdraft of each share is the pool's size divided by this number.
+const OVERDRAFT_DIVISOR: u64 = 16;
+
+/// The service that a document counts for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Service<'a>(&'a str);
+
+impl<'a> Service<'a> {
+    pub(crate) const LAMBDA: Service<'static> = Service("lambda");
+
+    /// Returns the service of a kind such as `ssm/parameter`.
+    pub(crate) fn of(kind: &'a str) -> Self {
+        // Invocations create durable executions, so they must not use the reserve for deployments.
+        if kind.starts_with("lambda/durable") {
+            return Self("lambda/durable");
+        }
+        Self(kind.split_once('/').map_or(kind, |(service, _)| service))
+    }
+
+    fn is_reserved(self) -> bool {
+        matches!(self.0, "iam" | "lambda")
+    }
+}
+
+/// The bytes that a command adds to one service of one account.
+#[derive(Debug)]
+pub(crate) struct Growth<'a> {
+    pub(crate) account: &'a AccountId,
+    pub(crate) service: Service<'a>,
+    pub(crate) bytes: u64,
+    /// Whether the command may exceed the share by the overdraft, because deletions depend on it.
+    pub(crate) may_overdraw: bool,
+}
+
+/// The error for a command that exceeds a share. It shows no size of other accounts.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "Storage limit exceeded: {consumer} has used its share of the cluster's metadata store. Delete \
+     resources that are not needed, or ask the operator to raise [raft] state_bytes."
+)]
+pub(crate) struct ShareExceeded {
+    consumer: String,
+}
+
+/// The bytes that accounts and services occupy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Usage<'a> {
+    pub(crate) documents: &'a Sizes,
+    pub(crate) functions: &'a FunctionSizes,
+}
+
+impl Usage<'_> {
+    /// Checks that a state of at most `capacity` bytes has room for the growth.
+    pub(crate) fn check(self, growth: &Growth<'_>, capacity: u64) -> Result<(), ShareExceeded> {
+        let (Growth { account, .. }, Service(service)) = (growth, growth.service);
+        let pool = capacity / 2;
+        let (in_pool, in_service) = self.sums(None, growth.service);
+        let (in_account, own) = self.sums(Some(account), growth.service);
+        let in_pool = in_pool + growth.bytes;
+        let overdraft = u64::from(growth.may_overdraw) * (pool / OVERDRAFT_DIVISOR);
+        let exceeded = |consumer: String| Err(ShareExceeded { consumer });
+        if in_pool > pool + overdraft {
+            return exceeded("the group of services that share this pool".to_owned());
+        }
+        if own + growth.bytes <= pool / GUARANTEED_DIVISOR {
+            return Ok(());
+        }
+        // An overdraft starts at the largest share, since others may have shrunk the current one.
+        let exceeds = |used: u64, factor: u64| match growth.may_overdraw {
+            true => used + growth.bytes > pool * factor / (factor + 1) + overdraft,
+            false => used + growth.bytes > pool.saturating_sub(in_pool) * factor,
+        };
+        if exceeds(own, 1) {
+            exceeded(format!("the service {service} in account {account}"))
+        } else if exceeds(in_account, 3) {
+            exceeded(format!("account {account}"))
+        } else if exceeds(in_service, 3) {
+            exceeded(format!("the service {service}"))
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Returns the usage of the fuller pool, percent.
+    pub(crate) fn percent(self, capacity: u64) -> u64 {
+        let [reserved, general] = [Service::LAMBDA, Service("")].map(|one| self.sums(None, one).0);
+        reserved.max(general) * 100 / (capacity / 2).max(1)
+    }
+
+    /// Returns the bytes of a service's pool and of the service itself, in one account or in all.
+    fn sums(self, account: Option<&AccountId>, service: Service<'_>) -> (u64, u64) {
+        let (mut in_pool, mut in_service) = (0, 0);
+        let mut add = |(kind, bytes): (&str, u64)| {
+            let other = Service::of(kind);
+            in_pool += u64::from(other.is_reserved() == service.is_reserved()) * bytes;
+            in_service += u64::from(other.0 == service.0) * bytes;
+        };
+        add((Service::LAMBDA.0, self.functions.bytes(account)));
+        match account {
+            Some(account) => self.documents.of_account(account).for_each(add),
+            None => self.documents.by_kind().for_each(add),
+        }
+        (in_pool, in_service)
+    }
+}
+
+/// The sizes of functions with their versions, as snapshots have them, bytes.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct FunctionSizes {
+    each: BTreeMap<(AccountId, FunctionName), u64>,
+    accounts: BTreeMap<AccountId, u64>,
+    all: u64,
+}
+
+impl FunctionSizes {
+    pub(crate) fn of<'a>(functions: impl Iterator<Item = &'a Function>) -> Self {
+        let mut sizes = Self::default();
+        functions.for_each(|one| sizes.update(&one.account, &one.name, Some(one)));
+        sizes
+    }
+
+    /// Records the current size of a function. `None`: it was deleted.
+    pub(crate) fn update(
+        &mut self,
+        account: &AccountId,
+        name: &FunctionName,
+        function: Option<&Function>,
+    ) {
+        let (key, new) = (
+            (account.clone(), name.clone()),
+            function.map_or(0, json_bytes),
+        );
+        let old = match function {
+            Some(_) => self.each.insert(key, new),
+            None => self.each.remove(&key),
+        };
+        let own = self.accounts.entry(account.clone()).or_default();
+        for sum in [&mut self.all, &mut *own] {
+            *sum = (*sum + new).saturating_sub(old.unwrap_or(0));
+        }
+        if *own == 0 {
+            self.accounts.remove(account);
+        }
+    }
+
+    fn bytes(&self, account: Option<&AccountId>) -> u64 {
+        account.map_or(self.all, |account| {
+            self.accounts.get(account).copied().unwrap_or(0)
+        })
+    }
+}
+
+/// Returns the length of a value's JSON without keeping the text.
+pub(crate) fn json_bytes(value: &impl Serialize) -> u64 {
+    struct Counter(u64);
+    impl io::Write for Counter {
+        fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+            self.0 += bytes.len() as u64;
+            Ok(bytes.len())
+        }
+        fn flush(&mut self) -> io::Result<()> {
+            Ok(())
+        }
+    }
+    let mut counter = Counter(0);
+    serde_json::to_writer(&mut counter, value).expect("the state has no failing serializers");
+    counter.0
+}

@@ -1,0 +1,52 @@
+//! The preparation of the storage: encryption, and the rest of a restoration.
+
+use std::io;
+use std::sync::Arc;
+
+use hearth_node::blocking;
+use hearth_node::random::SharedRandom;
+
+use super::StartError;
+use crate::backup::Pending;
+use crate::encryption;
+use crate::options::Options;
+use crate::raft::storage::Storage;
+
+/// Returns the storage for all Raft groups.
+pub(super) async fn open(
+    options: &Options,
+    storage: Arc<dyn Storage>,
+    random: &SharedRandom,
+) -> Result<Arc<dyn Storage>, StartError> {
+    let vault = encryption::vault(options);
+    if vault.is_none() {
+        tracing::warn!(
+            "logs, snapshots and backups are not encrypted: set [environments] key, [iam] session_key or HEARTH_SESSION_KEY"
+        );
+    }
+    let (dir, random) = (options.data_dir.clone(), random.clone());
+    let is_simulated = storage.simulated_sync().is_some();
+    let open = move || {
+        // The backup is decrypted first. A start with a wrong key must not create the data key.
+        let mut pending = Pending::load(&dir).map_err(StartError::Restore)?;
+        if let Some(pending) = &mut pending {
+            pending
+                .decrypt(vault.as_ref())
+                .map_err(StartError::Restore)?;
+        }
+        let storage = encryption::wrap(storage, &dir, vault.as_ref(), &random);
+        let storage = storage.map_err(StartError::Key)?;
+        if let Some(pending) = pending {
+            pending
+                .complete(&dir, &*storage)
+                .map_err(StartError::Restore)?;
+        }
+        Ok(storage)
+    };
+    // A simulated disk does not block, and an additional task would change the schedule of every seed.
+    if is_simulated {
+        return open();
+    }
+    let opened = blocking::run(open).await;
+    opened.map_err(|error| StartError::Key(io::Error::other(error).into()))?
+}

@@ -1,0 +1,61 @@
+//! The sizes of documents, summed by account and kind, for the shares of the store.
+
+use std::collections::BTreeMap;
+
+use super::{Content, Key};
+use crate::ids::AccountId;
+
+/// Approximate size of a document in a snapshot without its name and content, bytes. It gives empty
+/// documents a cost.
+const OVERHEAD_BYTES: usize = 100;
+
+/// Bytes by the kind of documents.
+type ByKind = BTreeMap<String, u64>;
+
+/// The bytes that documents occupy. The sums are derived from the documents and never stored.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Sizes {
+    all: ByKind,
+    accounts: BTreeMap<AccountId, ByKind>,
+}
+
+impl Sizes {
+    /// Returns the bytes that one document counts for.
+    pub fn of_document(name: &str, content: &Content) -> u64 {
+        (OVERHEAD_BYTES + name.len() + content.bytes()) as u64
+    }
+
+    /// Returns the bytes of each kind, in all accounts together.
+    pub fn by_kind(&self) -> impl Iterator<Item = (&str, u64)> {
+        self.all.iter().map(|(kind, bytes)| (&**kind, *bytes))
+    }
+
+    /// Returns the bytes of each kind in one account.
+    pub fn of_account(&self, account: &AccountId) -> impl Iterator<Item = (&str, u64)> {
+        let kinds = self.accounts.get(account).into_iter().flatten();
+        kinds.map(|(kind, bytes)| (&**kind, *bytes))
+    }
+
+    /// Records that a document's content changes from `old` to `new`.
+    pub(super) fn replace(
+        &mut self,
+        account: &AccountId,
+        key: &Key,
+        old: Option<&Content>,
+        new: Option<&Content>,
+    ) {
+        let size = |content| Self::of_document(&key.name, content);
+        let (old, new) = (old.map_or(0, size), new.map_or(0, size));
+        let own = self.accounts.entry(account.clone()).or_default();
+        for sums in [&mut self.all, &mut *own] {
+            let sum = sums.entry(key.kind.clone()).or_default();
+            *sum = sum.saturating_add(new).saturating_sub(old);
+            if *sum == 0 {
+                sums.remove(&key.kind);
+            }
+        }
+        if own.is_empty() {
+            self.accounts.remove(account);
+        }
+    }
+}
