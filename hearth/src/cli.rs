@@ -107,6 +107,9 @@ pub(crate) enum Command {
     /// Hold one sandbox of an OCI runtime for a worker, which starts this process itself.
     #[command(name = "__oci-shim", hide = true)]
     OciShim,
+    /// Run the storage servers for `hearth up`, which starts this process itself.
+    #[command(name = "__storage", hide = true)]
+    Storage,
 }
 
 #[derive(Clone, Debug, Args)]

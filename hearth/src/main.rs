@@ -34,10 +34,11 @@ fn main() -> ExitCode {
         command => command,
     };
     keep_freed_memory();
-    let runtime = match tokio::runtime::Builder::new_multi_thread()
-        .enable_all()
-        .build()
-    {
+    let mut builder = tokio::runtime::Builder::new_multi_thread();
+    if matches!(command, Command::Storage) {
+        builder.thread_stack_size(hearth_storage::limits::STACK_BYTES);
+    }
+    let runtime = match builder.enable_all().build() {
         Ok(runtime) => runtime,
         Err(error) => {
             return fail(&anyhow::Error::new(error).context("starting the async runtime"));
@@ -81,6 +82,7 @@ async fn run(command: Command) -> anyhow::Result<()> {
         Command::Try(args) => trial::run(args).await,
         Command::Usage(args) => usage::run(args).await,
         Command::KubernetesSecrets(args) => kubernetes::run(args).await,
+        Command::Storage => up::serve_storage().await,
         Command::Spawner | Command::OciShim => {
             unreachable!("handled before the async runtime exists")
         }

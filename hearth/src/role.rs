@@ -365,7 +365,7 @@ fn begin(role: &str, id: u64, options: &mut TelemetryOptions) -> anyhow::Result<
 
 /// Raises the limit of open files. A controller of a large cluster has thousands of connections,
 /// and the limit is often 1,024 at first.
-fn raise_open_files() {
+pub(crate) fn raise_open_files() {
     let raised = getrlimit(Resource::RLIMIT_NOFILE)
         .and_then(|(_, hard)| setrlimit(Resource::RLIMIT_NOFILE, hard, hard));
     if let Err(error) = raised {
@@ -376,6 +376,11 @@ fn raise_open_files() {
 /// Waits for SIGTERM or Ctrl-C, for commands that run until then.
 pub(crate) async fn stop_signal() {
     stop_requested(false).await;
+}
+
+/// Waits for SIGTERM or Ctrl-C in a child process, which exits at once when its supervisor does.
+pub(crate) async fn stop_signal_of_child() {
+    stop_requested(true).await;
 }
 
 /// Waits for SIGTERM or Ctrl-C. If the supervisor has ended, the process ends at once. That counts

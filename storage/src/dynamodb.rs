@@ -19,6 +19,7 @@ use serde_json::Value;
 use tracing::{error, warn};
 
 use crate::json::{Answer, Backend, Front, Problem};
+use crate::limits::{self, LimitError};
 use crate::{Options, StartError};
 
 /// The answer to operations that dynoxide lacks.
@@ -60,7 +61,7 @@ pub(crate) async fn open(options: Options, seams: &Seams) -> Result<Front<Tables
         account,
         access_key_id,
         secret_access_key,
-        sealing_keys: _,
+        ..
     } = options;
     let file = dir.join("tables.sqlite");
     let path = file.clone();
@@ -103,6 +104,12 @@ impl Backend for Tables {
     const CONTENT_TYPE: &'static str = "application/x-amz-json-1.0";
 
     fn answer(&self, operation: &str, body: &[u8]) -> Answer {
+        if let Err(error) = limits::check_request(body) {
+            return error_answer(&match error {
+                LimitError::Document(text) => DynoxideError::SerializationException(text),
+                LimitError::Expression(text) => DynoxideError::ValidationException(text),
+            });
+        }
         let text = renamed(&String::from_utf8_lossy(body), &self.ours, &self.theirs);
         match call(&self.database, operation, &text) {
             None => (StatusCode::BAD_REQUEST, UNKNOWN_OPERATION.to_owned()),

@@ -249,7 +249,7 @@ pub(crate) async fn open(options: Options, seams: &Seams) -> Result<Front<Stream
         account,
         access_key_id,
         secret_access_key,
-        sealing_keys: _,
+        ..
     } = options;
     let clock = seams.clock.clone();
     let opened = blocking::run(move || {
@@ -324,6 +324,9 @@ impl Backend for Streams {
         let Some((_, handler)) = known else {
             return refusal(StatusCode::BAD_REQUEST, "UnknownOperationException", "");
         };
+        if let Err(error) = crate::limits::check_kinesis_request(body) {
+            return Self::problem(Problem::Unreadable, error.to_string());
+        }
         let input = match serde_json::from_slice(body) {
             Ok(input) => input,
             Err(error) => return Self::problem(Problem::Unreadable, error.to_string()),

@@ -3,11 +3,13 @@
 //! - `s3` keeps buckets and objects.
 //! - `dynamodb` keeps tables and their streams.
 //! - `kinesis` keeps data streams.
+//! - `limits` bounds a request before a parser gets it.
 //! - `json` is what DynamoDB and Kinesis share, and `server` accepts connections for all.
 
 mod dynamodb;
 mod json;
 mod kinesis;
+pub mod limits;
 mod s3;
 mod server;
 
@@ -18,12 +20,15 @@ use std::path::PathBuf;
 use hearth_node::Seams;
 use hearth_node::config::Secret;
 use hearth_node::listen::{self, ListenError};
+use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 /// The options that all servers share.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Options {
+    /// The port on loopback. 0 picks a free one.
+    pub port: u16,
     /// The directory of a server. It is made if it is missing.
     pub dir: PathBuf,
     /// The region and the account in ARNs.
@@ -37,7 +42,7 @@ pub struct Options {
 }
 
 /// A service that a server of this crate offers.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Service {
     S3,
     DynamoDb,
@@ -58,7 +63,7 @@ pub enum StartError {
 /// A running server.
 #[derive(Debug)]
 pub struct Server {
-    /// The address, with a free port of loopback.
+    /// The address on loopback.
     pub addr: SocketAddr,
     token: CancellationToken,
     tasks: TaskTracker,
@@ -73,7 +78,7 @@ pub async fn start(
     options: Options,
     seams: &Seams,
 ) -> Result<Server, StartError> {
-    let listener = listen::bind(SocketAddr::from((Ipv4Addr::LOCALHOST, 0)))?;
+    let listener = listen::bind(SocketAddr::from((Ipv4Addr::LOCALHOST, options.port)))?;
     let addr = listener.local_addr()?;
     let (token, tasks) = (CancellationToken::new(), TaskTracker::new());
     match service {

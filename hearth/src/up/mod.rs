@@ -33,6 +33,7 @@ use crate::credentials;
 use crate::trust::ca::{CaDir, ensure_issued};
 
 pub(crate) use self::plan::{Cluster as ClusterFile, Role};
+pub(crate) use self::storage::serve as serve_storage;
 
 /// Runs the cluster until Ctrl-C or SIGTERM.
 pub(crate) async fn run(mut args: UpArgs) -> anyhow::Result<()> {

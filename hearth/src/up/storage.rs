@@ -1,24 +1,66 @@
-//! The S3, DynamoDB and Kinesis servers of this machine. They run in the process of `hearth up`,
-//! for each of these services that the operator has no other server for.
+//! The S3, DynamoDB and Kinesis servers of this machine, for each of these services that the
+//! operator has no other server for. They parse tenants' input with other people's libraries, so
+//! they run in a child process: a crash there leaves the cluster running.
+//!
+//! The child reads its configuration as one line from its standard input, and reports its ports as
+//! one line on its standard output. It exits when its input is closed.
+
+use std::path::PathBuf;
+use std::process::Stdio;
+use std::time::Duration;
 
 use anyhow::Context as _;
 use hearth_aws_client::EndpointOptions;
-use hearth_node::Seams;
 use hearth_node::config::Secret;
+use hearth_node::telemetry::{self, TelemetryOptions};
+use hearth_node::{Seams, blocking};
 use hearth_storage::{Options, Server, Service};
-use tracing::info;
+use serde::{Deserialize, Serialize};
+use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::process::{Child, Command};
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+use tracing::{error, info, warn};
 
-use super::configs;
 use super::plan::{Cluster, Role};
+use super::supervise::{BACKOFF_MAX, BACKOFF_MIN, STEADY_MS, end_child};
+use super::{configs, logs};
 use crate::cli::UpArgs;
 use crate::credentials::{self, Credentials};
+use crate::role;
 
 /// The length of the key that gateways sign with.
 const SECRET_BYTES: usize = 32;
+const ACCESS_KEY_ID: &str = "hearth-up";
+/// The longest time for opening the databases.
+const START_TIMEOUT: Duration = Duration::from_secs(300);
+/// The time for the last requests after SIGINT.
+const GRACE: Duration = Duration::from_secs(10);
 
-/// The running servers.
+/// The configuration of the child process. It has secrets, so it is never written to a file.
+#[derive(Debug, Serialize, Deserialize)]
+struct ChildConfig {
+    servers: Vec<(Service, Options)>,
+    log_filter: Option<String>,
+}
+
+/// The child's report: the ports of the servers, or the reason why they did not start.
+type StartReport = Result<Vec<u16>, String>;
+
+/// The supervisor of the child process.
 #[derive(Debug, Default)]
-pub(super) struct Storage(Vec<Server>);
+pub(super) struct Storage {
+    stop: CancellationToken,
+    tasks: TaskTracker,
+}
+
+/// The means to start the child process again.
+#[derive(Debug)]
+struct Launcher {
+    executable: PathBuf,
+    log: PathBuf,
+    config: ChildConfig,
+}
 
 /// Returns the keys that seal and open the secret of encrypted objects. They seal the access keys of
 /// users, too. The stored credentials are among them while others come from the environment.
@@ -39,7 +81,7 @@ pub(super) async fn start(
     credentials: &Credentials,
     seams: &Seams,
 ) -> anyhow::Result<Storage> {
-    let mut storage = Storage::default();
+    let storage = Storage::default();
     let gateway = cluster.nodes.iter().find(|node| node.role == Role::Gateway);
     let gateway = gateway.context("a cluster has a gateway")?;
     let options = configs::gateway(args, cluster, gateway, Some(credentials))?;
@@ -63,37 +105,160 @@ pub(super) async fn start(
             &mut args.endpoints.kinesis,
         ),
     ];
+    let (mut servers, mut endpoints) = (Vec::new(), Vec::new());
     for (service, name, configured, endpoint) in services {
         if !configured.url.is_empty() {
             continue;
         }
         let options = Options {
+            port: 0,
             dir: args.data_dir.join(name),
             region: cluster.region.clone(),
             account: cluster.account_id.clone(),
-            access_key_id: "hearth-up".to_owned(),
+            access_key_id: ACCESS_KEY_ID.to_owned(),
             secret_access_key: secret.clone(),
             sealing_keys: sealing_keys.clone(),
         };
-        let server = hearth_storage::start(service, options, seams).await;
-        let server = server.with_context(|| format!("starting the server of {name}"))?;
-        info!(addr = %server.addr, "the server of {name} started; it is for this machine alone");
+        servers.push((service, options));
+        endpoints.push((name, endpoint));
+    }
+    if servers.is_empty() {
+        return Ok(storage);
+    }
+    let log_filter = args.log.clone();
+    let mut launcher = Launcher {
+        executable: std::env::current_exe().context("finding the hearth executable")?,
+        log: args.data_dir.join(logs::DIR).join("storage.log"),
+        config: ChildConfig {
+            servers,
+            log_filter,
+        },
+    };
+    let child = launcher.launch().await?;
+    for ((name, endpoint), (_, options)) in endpoints.into_iter().zip(&launcher.config.servers) {
+        let addr = format!("127.0.0.1:{}", options.port);
+        info!(%addr, "the server of {name} started; it is for this machine alone");
         *endpoint = EndpointOptions {
-            url: format!("http://{}", server.addr),
-            access_key_id: "hearth-up".to_owned(),
+            url: format!("http://{addr}"),
+            access_key_id: ACCESS_KEY_ID.to_owned(),
             secret_access_key: secret.clone(),
             ..EndpointOptions::default()
         };
-        storage.0.push(server);
     }
+    let supervising = launcher.supervise(child, storage.stop.clone(), seams.clone());
+    storage.tasks.spawn(supervising);
     Ok(storage)
 }
 
 impl Storage {
     /// Ends the servers after the gateways, which pass requests on to them.
     pub(super) async fn shutdown(self) {
-        for server in self.0 {
-            server.shutdown().await;
+        self.stop.cancel();
+        self.tasks.close();
+        self.tasks.wait().await;
+    }
+}
+
+impl Launcher {
+    /// Starts the child process, and waits until its servers listen. The next one gets the same
+    /// ports, because the gateways know only these.
+    async fn launch(&mut self) -> anyhow::Result<Child> {
+        let mut child = Command::new(&self.executable)
+            .arg("__storage")
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .stderr(logs::open(&self.log)?)
+            // The supervisor handles Ctrl-C, so the child process must not get it.
+            .process_group(0)
+            .kill_on_drop(true)
+            .spawn()
+            .with_context(|| format!("starting {}", self.executable.display()))?;
+        let (input, output) = child
+            .stdin
+            .as_mut()
+            .zip(child.stdout.take())
+            .context("its pipes")?;
+        let config = serde_json::to_string(&self.config)? + "\n";
+        input.write_all(config.as_bytes()).await?;
+        let mut lines = BufReader::new(output).lines();
+        let report = tokio::time::timeout(START_TIMEOUT, lines.next_line()).await;
+        let report = report.ok().and_then(Result::ok).flatten();
+        let report = report
+            .with_context(|| format!("the storage did not start: see {}", self.log.display()))?;
+        let ports = serde_json::from_str::<StartReport>(&report)?.map_err(anyhow::Error::msg)?;
+        for ((_, options), port) in self.config.servers.iter_mut().zip(ports) {
+            options.port = port;
+        }
+        Ok(child)
+    }
+
+    /// Restarts the child process whenever it exits, until `stop`.
+    async fn supervise(mut self, first: Child, stop: CancellationToken, seams: Seams) {
+        let (mut launched, mut pause) = (Ok(first), BACKOFF_MIN);
+        loop {
+            let begun = seams.clock.monotonic_ms();
+            match launched {
+                Ok(mut child) => {
+                    // Waiting for a child process closes its input, which would end it.
+                    let _tie = child.stdin.take();
+                    let Some(status) = stop.run_until_cancelled(child.wait()).await else {
+                        return end_child(&mut child, GRACE).await;
+                    };
+                    let log = self.log.display();
+                    warn!(?status, %log, "the storage exited; it is started again");
+                }
+                Err(error) => error!("the storage cannot start: {error:#}"),
+            }
+            if seams.clock.monotonic_ms().saturating_sub(begun) > STEADY_MS {
+                pause = BACKOFF_MIN;
+            }
+            let again = async {
+                tokio::time::sleep(pause).await;
+                self.launch().await
+            };
+            let Some(next) = stop.run_until_cancelled(again).await else {
+                return;
+            };
+            (launched, pause) = (next, (pause * 2).min(BACKOFF_MAX));
         }
     }
+}
+
+/// Runs the servers in the child process.
+pub(crate) async fn serve() -> anyhow::Result<()> {
+    let line = blocking::run(|| std::io::stdin().lines().next()).await?;
+    let config: ChildConfig = serde_json::from_str(&line.context("reading the configuration")??)?;
+    let mut options = TelemetryOptions::default();
+    if let Some(filter) = config.log_filter {
+        options.log_filter = filter;
+    }
+    let telemetry = telemetry::init("storage", &options)?;
+    role::raise_open_files();
+    let stopped = role::stop_signal_of_child();
+    tokio::pin!(stopped);
+    let started = tokio::select! {
+        biased;
+        () = &mut stopped => return Ok(()),
+        started = start_servers(config.servers) => started,
+    };
+    let report: StartReport = match &started {
+        Ok(servers) => Ok(servers.iter().map(|server| server.addr.port()).collect()),
+        Err(error) => Err(format!("{error:#}")),
+    };
+    crate::show(std::io::stdout(), &(serde_json::to_string(&report)? + "\n"))?;
+    let servers = started?;
+    stopped.await;
+    futures::future::join_all(servers.into_iter().map(Server::shutdown)).await;
+    telemetry.shutdown().await;
+    Ok(())
+}
+
+async fn start_servers(wanted: Vec<(Service, Options)>) -> anyhow::Result<Vec<Server>> {
+    let (seams, mut servers) = (Seams::system(), Vec::new());
+    for (service, options) in wanted {
+        let name = format!("{service:?}").to_lowercase();
+        let server = hearth_storage::start(service, options, &seams).await;
+        servers.push(server.with_context(|| format!("starting the server of {name}"))?);
+    }
+    Ok(servers)
 }

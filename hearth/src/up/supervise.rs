@@ -23,11 +23,11 @@ use crate::credentials::{ACCESS_KEY_VAR, Credentials, DERIVED_KEY_VAR, SECRET_VA
 const THREADS_VAR: &str = "TOKIO_WORKER_THREADS";
 
 /// The life after which a node that ends is restarted at once.
-const STEADY_MS: u64 = 10_000;
+pub(super) const STEADY_MS: u64 = 10_000;
 /// The shortest wait before a restart of a node that does not stay up. The next constant is the
 /// longest wait.
-const BACKOFF_MIN: Duration = Duration::from_millis(50);
-const BACKOFF_MAX: Duration = Duration::from_secs(5);
+pub(super) const BACKOFF_MIN: Duration = Duration::from_millis(50);
+pub(super) const BACKOFF_MAX: Duration = Duration::from_secs(5);
 
 /// A node as a child process.
 #[derive(Clone, Debug)]
@@ -253,7 +253,7 @@ impl Keeper {
     }
 }
 
-async fn end_child(child: &mut Child, grace: Duration) {
+pub(super) async fn end_child(child: &mut Child, grace: Duration) {
     if let Some(pid) = child.id().and_then(|pid| i32::try_from(pid).ok()) {
         // The child process may have ended in the meantime, and then there is nothing to signal.
         // The signal is SIGINT, because all other nodes end as well.

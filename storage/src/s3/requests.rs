@@ -10,6 +10,7 @@ use s3s::{Body, HttpRequest, S3Error, S3ErrorCode, S3Request, S3Response, S3Resu
 
 use super::error::{self, malformed_xml};
 use super::metadata;
+use crate::limits;
 
 const COPY_SOURCE: &str = "x-amz-copy-source";
 /// The longest document of tags.
@@ -41,6 +42,11 @@ impl S3Route for Signed {
         let mut body = request.input;
         head.headers.remove(AUTHORIZATION);
         settle_headers(&mut head.headers)?;
+        if has_document(&head.method, &head.uri) {
+            let document = body.store_all_limited(limits::XML_MAX_BYTES).await;
+            let document = document.map_err(|_| malformed_xml())?;
+            limits::check_xml(&document).map_err(|_| malformed_xml())?;
+        }
         let document = left_out(&head.method, &head.uri, &head.headers, &mut body).await?;
         if let Some(document) = document {
             head.headers.insert(CONTENT_LENGTH, document.len().into());
@@ -56,6 +62,15 @@ impl S3Route for Signed {
         (response.headers, response.extensions) = (head.headers, head.extensions);
         Ok(response)
     }
+}
+
+/// Whether the body of a request is a document, and not the content of an object.
+fn has_document(method: &Method, uri: &Uri) -> bool {
+    let key = uri.path().splitn(3, '/').nth(2);
+    let is_of_bucket = key.is_none_or(str::is_empty);
+    let mut names = uri.query().unwrap_or_default().split(['&', '=']);
+    let is_setting = names.any(|name| ["acl", "legal-hold", "retention"].contains(&name));
+    *method == Method::POST || (*method == Method::PUT && (is_of_bucket || is_setting))
 }
 
 /// Changes the headers that the crate refuses. "If the range is not valid, S3 returns the whole

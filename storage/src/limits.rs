@@ -1,0 +1,320 @@
+//! The limits on a request, checked before a parser of the servers gets it. These parsers are
+//! recursive, and their trees are much larger than their input. The checks take linear time and
+//! build no tree.
+
+use std::cell::Cell;
+use std::fmt;
+
+use serde::Deserializer;
+use serde::de::{DeserializeSeed, Error, MapAccess, SeqAccess, Visitor};
+
+/// The stack for threads that run the servers. Requests within the limits need a small part of it.
+pub const STACK_BYTES: usize = 64 << 20;
+/// The largest XML document: 10,000 parts with their checksums, or 1,000 long keys.
+pub const XML_MAX_BYTES: usize = 8 << 20;
+const XML_TAGS_MAX: usize = 120_000;
+
+/// The most values in a JSON document.
+const VALUES_MAX: usize = 1 << 18;
+/// The same for Kinesis, whose largest request has 500 records.
+const KINESIS_VALUES_MAX: usize = 10_000;
+/// The deepest JSON document. An attribute has up to 32 levels, and each is two levels of JSON.
+const DEPTH_MAX: usize = 100;
+
+// The limits of AWS:
+// <https://docs.aws.amazon.com/amazondynamodb/latest/developerguide/Constraints.html>
+const EXPRESSION_MAX_BYTES: usize = 4_096;
+const STATEMENT_MAX_CHARS: usize = 8_192;
+const OPERATORS_MAX: usize = 300;
+/// The deepest brackets. SDKs add a pair for each `AND`, and 300 operators allow 150 comparisons.
+const NESTING_MAX: usize = 160;
+/// The most steps of a path. The server rejects more than 32 with AWS's text.
+const PATH_STEPS_MAX: usize = 64;
+
+const EXPRESSIONS: [&str; 5] = [
+    "ConditionExpression",
+    "FilterExpression",
+    "KeyConditionExpression",
+    "ProjectionExpression",
+    "UpdateExpression",
+];
+const STATEMENT: &str = "Statement";
+
+/// The reason why a request is rejected.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum LimitError {
+    /// The document is malformed, too deep, or has too many values.
+    #[error("{0}")]
+    Document(String),
+    /// An expression or a statement is too long or too complex.
+    #[error("{0}")]
+    Expression(String),
+}
+
+/// Checks the JSON body of a request to DynamoDB, with the expressions and statements in
+/// it.
+///
+/// # Errors
+/// The body is not JSON, or exceeds a limit.
+pub fn check_request(body: &[u8]) -> Result<(), LimitError> {
+    check_json(body, VALUES_MAX)
+}
+
+/// Checks the JSON body of a request to Kinesis.
+pub(crate) fn check_kinesis_request(body: &[u8]) -> Result<(), LimitError> {
+    check_json(body, KINESIS_VALUES_MAX)
+}
+
+fn check_json(body: &[u8], values_max: usize) -> Result<(), LimitError> {
+    let (values, exceeded) = (Cell::new(values_max), Cell::new(None));
+    let walker = Walker {
+        values: &values,
+        exceeded: &exceeded,
+        depth: 0,
+        member: None,
+    };
+    let walked = walker.deserialize(&mut serde_json::Deserializer::from_slice(body));
+    walked.map_err(|error| {
+        let exceeded = exceeded.take();
+        exceeded.unwrap_or_else(|| LimitError::Document(error.to_string()))
+    })
+}
+
+/// Checks an XML document for S3.
+///
+/// # Errors
+/// The document is too long, or has too many elements.
+pub fn check_xml(body: &[u8]) -> Result<(), LimitError> {
+    let tags = body.iter().filter(|byte| **byte == b'<');
+    match body.len() <= XML_MAX_BYTES && tags.count() <= XML_TAGS_MAX {
+        true => Ok(()),
+        false => Err(LimitError::Document("The document is too large".to_owned())),
+    }
+}
+
+/// Checks an expression. `member` is its name in the request, such as `FilterExpression`.
+///
+/// # Errors
+/// The expression is too long or too complex.
+pub fn check_expression(member: &str, text: &str) -> Result<(), LimitError> {
+    let checked = match text.len() {
+        ..=EXPRESSION_MAX_BYTES => check_structure(text, false),
+        size => Err(format!(
+            "Expression size has exceeded the maximum allowed size; expression size: {size}"
+        )),
+    };
+    checked.map_err(|reason| LimitError::Expression(format!("Invalid {member}: {reason}")))
+}
+
+/// Checks a PartiQL statement.
+///
+/// # Errors
+/// The statement is too long or too complex.
+pub fn check_statement(text: &str) -> Result<(), LimitError> {
+    let checked = match text.chars().nth(STATEMENT_MAX_CHARS) {
+        None => check_structure(text, true),
+        Some(_) => Err(format!(
+            "Member must have length less than or equal to {STATEMENT_MAX_CHARS}"
+        )),
+    };
+    checked.map_err(|reason| LimitError::Expression(format!("Invalid Statement: {reason}")))
+}
+
+/// Returns the length of the string or comment at the start of a PartiQL text.
+fn opaque_length(text: &str) -> Option<usize> {
+    let pairs = [
+        ("'", "'"),
+        ("\"", "\""),
+        ("`", "`"),
+        ("--", "\n"),
+        ("/*", "*/"),
+    ];
+    let (open, close) = pairs.into_iter().find(|(open, _)| text.starts_with(open))?;
+    let end = text[open.len()..].find(close);
+    Some(end.map_or(text.len(), |end| open.len() + end + close.len()))
+}
+
+/// Checks everything that makes a parser or an evaluator recurse.
+fn check_structure(text: &str, is_partiql: bool) -> Result<(), String> {
+    let (mut depth, mut signs, mut operators, mut steps) = (0_usize, 0, 0, 0);
+    let mut rest = text.trim_start();
+    while let Some(first) = rest.chars().next() {
+        let is_word = |c: char| c.is_ascii_alphanumeric() || c == '_';
+        let word = rest.find(|c| !is_word(c)).unwrap_or(rest.len());
+        let opaque = is_partiql.then(|| opaque_length(rest)).flatten();
+        let is_set = rest.starts_with("<<") || rest.starts_with(">>");
+        let length = opaque.unwrap_or_else(|| word.max(first.len_utf8() + usize::from(is_set)));
+        let token = rest[..length].to_ascii_uppercase();
+        match &*token {
+            "(" | "[" | "{" | "<<" => depth += 1,
+            ")" | "]" | "}" | ">>" => depth = depth.saturating_sub(1),
+            "AND" | "OR" | "NOT" => operators += 1,
+            _ => {}
+        }
+        // A sum or a run of signs nests until the end of its list element or its term.
+        match &*token {
+            "+" | "-" => signs += 1,
+            "." | "[" => steps += 1,
+            "," | "=" | "<" | ">" | "AND" | "OR" => (signs, steps) = (0, 0),
+            _ => {}
+        }
+        if operators > OPERATORS_MAX {
+            return Err(format!(
+                "The expression contains too many operators; operator count: {operators}"
+            ));
+        }
+        if depth + signs > NESTING_MAX || steps > PATH_STEPS_MAX {
+            return Err("The expression has too many nesting levels".to_owned());
+        }
+        rest = rest[length..].trim_start();
+    }
+    Ok(())
+}
+
+/// The visitor of one value of a document.
+#[derive(Clone, Copy)]
+struct Walker<'a> {
+    /// The number of values that the document may still have.
+    values: &'a Cell<usize>,
+    /// The error about an expression, which serde could carry only as a text.
+    exceeded: &'a Cell<Option<LimitError>>,
+    depth: usize,
+    /// The name of the member, if a string there is an expression or a statement.
+    member: Option<&'static str>,
+}
+
+impl Walker<'_> {
+    fn child(self, name: &str) -> Self {
+        let mut members = EXPRESSIONS.into_iter().chain([STATEMENT]);
+        Self {
+            depth: self.depth + 1,
+            member: members.find(|member| *member == name),
+            ..self
+        }
+    }
+}
+
+impl<'de> DeserializeSeed<'de> for Walker<'_> {
+    type Value = ();
+
+    fn deserialize<D: Deserializer<'de>>(self, input: D) -> Result<(), D::Error> {
+        let left = self.values.get().checked_sub(1);
+        self.values
+            .set(left.ok_or_else(|| Error::custom("The request has too many values"))?);
+        if self.depth > DEPTH_MAX {
+            let text = "Nesting Levels have exceeded supported limits";
+            self.exceeded
+                .set(Some(LimitError::Expression(text.to_owned())));
+            return Err(Error::custom(text));
+        }
+        input.deserialize_any(self)
+    }
+}
+
+impl<'de> Visitor<'de> for Walker<'_> {
+    type Value = ();
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a JSON value")
+    }
+
+    fn visit_unit<E>(self) -> Result<(), E> {
+        Ok(())
+    }
+
+    fn visit_bool<E>(self, _: bool) -> Result<(), E> {
+        Ok(())
+    }
+
+    fn visit_i64<E>(self, _: i64) -> Result<(), E> {
+        Ok(())
+    }
+
+    fn visit_u64<E>(self, _: u64) -> Result<(), E> {
+        Ok(())
+    }
+
+    fn visit_f64<E>(self, _: f64) -> Result<(), E> {
+        Ok(())
+    }
+
+    fn visit_str<E: Error>(self, text: &str) -> Result<(), E> {
+        let checked = match self.member {
+            None => Ok(()),
+            Some(STATEMENT) => check_statement(text),
+            Some(member) => check_expression(member, text),
+        };
+        checked.map_err(|error| {
+            self.exceeded.set(Some(error));
+            Error::custom("An expression exceeds a limit")
+        })
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut input: A) -> Result<(), A::Error> {
+        while input.next_element_seed(self.child(""))?.is_some() {}
+        Ok(())
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut input: A) -> Result<(), A::Error> {
+        while let Some(name) = input.next_key::<String>()? {
+            input.next_value_seed(self.child(&name))?;
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn check(member: &str, text: &str) -> Result<(), LimitError> {
+        check_request(
+            json!({"TransactItems": [{"Put": {member: text}}]})
+                .to_string()
+                .as_bytes(),
+        )
+    }
+
+    #[test]
+    fn deep_and_long_expressions_are_rejected() {
+        for text in [
+            "(".repeat(4_000) + "id = :v",
+            "NOT ".repeat(1_000) + "id = :v",
+            "a=:v or ".repeat(500) + "id = :v",
+            "a.".repeat(2_000) + "a",
+            "- ".repeat(2_000),
+            "<<".repeat(2_000),
+            "size(".repeat(800),
+            "a".repeat(9_000),
+        ] {
+            for member in EXPRESSIONS.into_iter().chain([STATEMENT]) {
+                let checked = check(member, &text);
+                assert!(
+                    matches!(checked, Err(LimitError::Expression(_))),
+                    "{text:.20}"
+                );
+            }
+        }
+    }
+
+    #[test]
+    fn large_requests_that_aws_accepts_pass() {
+        let built = "(".repeat(100) + "a.b = :v" + &" OR a.b = :v)".repeat(100);
+        assert_eq!(check("FilterExpression", &built), Ok(()));
+        let (text, numbers) = ("(".repeat(500), "-1.5, ".repeat(500));
+        let insert = format!("INSERT INTO t VALUE {{'a': 'é''{text}', 'b': [{numbers}0]}}");
+        assert_eq!(check(STATEMENT, &insert), Ok(()));
+        assert_eq!(check("S", &text), Ok(()));
+    }
+
+    #[test]
+    fn deep_and_wide_documents_are_rejected() {
+        let deep = r#"{"L":["#.repeat(60) + &"]}".repeat(60);
+        let wide = format!("[{}0]", "0,".repeat(VALUES_MAX));
+        assert!(check_request(deep.as_bytes()).is_err());
+        assert!(check_request(wide.as_bytes()).is_err());
+        assert!(check_xml("<Part/>".repeat(200_000).as_bytes()).is_err());
+    }
+}
