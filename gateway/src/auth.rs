@@ -3,6 +3,7 @@
 //! permissions of a caller are not decided here. gRPC accepts the operator's credentials alone.
 
 pub(crate) mod legacy;
+mod unsigned;
 
 use hearth_lambda::codes;
 use std::collections::HashMap;
@@ -208,6 +209,9 @@ impl Authenticator {
             }
             Found::Nobody | Found::Caller(_) => error,
         })?;
+        if service == "s3" {
+            unsigned::reject(parts)?;
+        }
         match found {
             Found::Caller(caller) => Ok(Claimed {
                 caller,

@@ -5,44 +5,177 @@ use std::borrow::Cow;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use futures::FutureExt as _;
 use hearth_aws_client::{Body, Service};
 use hearth_aws_protocol::sigv4::{BodyDigest, CONTENT_SHA256, digest};
 use hearth_aws_protocol::{ApiError, ErrorCode, codes};
+use hearth_core::policy::Policy;
 use hearth_kit::Context;
 use hearth_lambda::errors::too_busy;
 use hearth_s3events::{Followed, configure, is_configuration};
-use http::header::{HeaderMap, HeaderValue};
+use http::header::{CONTENT_LENGTH, CONTENT_TYPE, HeaderMap, HeaderValue, TRANSFER_ENCODING};
 use http::request::Parts;
-use http::{Request, Response};
+use http::{Method, Request, Response};
 use http_body_util::{BodyExt as _, Limited};
 use tokio::sync::oneshot;
 use tracing::error;
 
 use crate::app::App;
-use crate::outside::{self, s3::Address};
+use crate::outside::s3::{Address, Document};
+use crate::outside::xml::{Element, malformed};
+use crate::outside::{self, lookup, public_access};
 
 /// The largest document that is read or written here. `DeleteObjects` has up to 1,000 keys of 1,024
 /// bytes, and each character may be an entity.
 const DOCUMENT_MAX_BYTES: usize = 8 << 20;
 
-/// Sends a request to the server of S3. The caller has the permissions for it. If the request has
-/// events, this returns when their targets have them or the message log owes them.
+/// The most objects of `DeleteObjects`.
+const DELETIONS_MAX: usize = 1_000;
+/// The most XML tags in a document. The parsed form of an empty element is much larger than its text.
+const XML_TAGS_MAX: usize = 50_000;
+const CONTENT_MD5: &str = "content-md5";
+
+/// The address of a request whose head is canonical and authorized.
+#[derive(Debug)]
+pub(crate) struct AuthorizedAddress(Address);
+
+/// Rewrites the head of a request to its canonical form, and authorizes it. If the permissions
+/// depend on the body, [`send`] checks them.
+pub(crate) async fn authorize(
+    app: &App,
+    cx: &Context,
+    mut address: Address,
+    head: &mut Parts,
+) -> Result<AuthorizedAddress, ApiError> {
+    address.canonicalize(head)?;
+    let needed = match address.document(&head.method) {
+        Some(_) => address
+            .validate_operation(&head.method)
+            .map(|()| Vec::new()),
+        None => address.needed(head),
+    };
+    outside::authorize(app, cx, outside::unless_owner(app, cx, needed)?).await?;
+    Ok(AuthorizedAddress(address))
+}
+
+/// Sends a request to the server of S3. If the request has events, this returns when their targets
+/// have them or the message log owes them.
 pub(crate) async fn send(
     app: &Arc<App>,
     cx: &Context,
-    address: &Address,
+    AuthorizedAddress(address): &AuthorizedAddress,
     request: Request<Body>,
 ) -> Result<Response<Body>, ApiError> {
-    let (bucket, key) = (&address.bucket, &address.key);
-    let (head, mut body) = request.into_parts();
-    if address.has_deletions(&head.method) {
-        let list = sent(app, &head.headers, body).await?;
-        let needed = address.needed_by(&list);
-        outside::check(app.auth.root(), cx, needed.as_slice()).await?;
-        body = Body::from(list);
+    let (mut head, mut body) = request.into_parts();
+    let is_write = matches!(head.method, Method::PUT | Method::DELETE);
+    let _change = (is_write && address.key.is_empty()).then(|| lookup::Change(app));
+    if head.method == Method::PUT && address.key.is_empty() && address.parameter("policy").is_some()
+    {
+        let (text, bucket) = (sent(app, &head.headers, body).await?, &address.bucket);
+        let arn = format!("arn:aws:s3:::{bucket}");
+        // `Followed` rejects a malformed policy.
+        if let Ok(policy) = Policy::of_bucket(&String::from_utf8_lossy(&text), &arn) {
+            public_access::check(app, bucket, &policy, public_access::BLOCK_POLICY).await?;
+        }
+        body = Body::from(text);
     }
+    let document = address.document(&head.method);
+    if let Some(kind) = document.filter(|_| outside::has_conditions(app, cx)) {
+        let document = Element::parse(&sent(app, &head.headers, body).await?)?;
+        if kind == Document::Deletions {
+            return Box::pin(delete_objects(app, cx, address, (head, document))).await;
+        }
+        outside::authorize(app, cx, address.needed_for_tags(&head, &document)?).await?;
+        body = rewritten(&mut head.headers, &document);
+    }
+    with_events(app, cx, address, (head, body)).await
+}
+
+/// Deletes the objects that the caller may delete. As on AWS, the response has an error for each
+/// of the others.
+async fn delete_objects(
+    app: &Arc<App>,
+    cx: &Context,
+    address: &Address,
+    (mut head, mut list): (Parts, Element),
+) -> Result<Response<Body>, ApiError> {
+    list.only(&["Object", "Quiet"])?;
+    let quiet = list
+        .member("Quiet")?
+        .map(|text| Element::leaf("Quiet", text));
+    list.children.retain(|child| child.name == "Object");
+    if list.name != "Delete" || !(1..=DELETIONS_MAX).contains(&list.children.len()) {
+        return Err(malformed());
+    }
+    let mut errors = Vec::new();
+    for mut entry in std::mem::take(&mut list.children) {
+        let needed = address.needed_to_delete(&head.headers, &entry)?;
+        match outside::authorize(app, cx, needed).await {
+            Ok(()) => list.children.push(entry),
+            Err(error) if error.code() == codes::ACCESS_DENIED => {
+                let members = &mut entry.children;
+                members.retain(|member| matches!(&*member.name, "Key" | "VersionId"));
+                members.push(Element::leaf("Code", "AccessDenied"));
+                members.push(Element::leaf("Message", error.message()));
+                "Error".clone_into(&mut entry.name);
+                errors.push(entry);
+            }
+            Err(error) => return Err(error),
+        }
+        tokio::task::yield_now().await;
+    }
+    if list.children.is_empty() {
+        // A caller who may not delete in the bucket in general gets an error for the request.
+        let mut any = Element::leaf("Object", "");
+        any.children.push(Element::leaf("Key", "*"));
+        outside::authorize(app, cx, address.needed_to_delete(&head.headers, &any)?).await?;
+        let mut result = Element::leaf("DeleteResult", "");
+        result.children = errors;
+        return Ok(Response::new(Body::from(result.document())));
+    }
+    list.children.extend(quiet);
+    let body = rewritten(&mut head.headers, &list);
+    let response = with_events(app, cx, address, (head, body)).await?;
+    if errors.is_empty() || !response.status().is_success() {
+        return Ok(response);
+    }
+    let (mut head, body) = response.into_parts();
+    let mut result = Element::parse(&whole(body).await?)?;
+    result.children.extend(errors);
+    head.headers.remove(CONTENT_LENGTH);
+    Ok(Response::from_parts(head, Body::from(result.document())))
+}
+
+/// Returns a parsed document as the body for the server, and replaces the headers that describe it.
+fn rewritten(headers: &mut HeaderMap, document: &Element) -> Body {
+    let body = document.document();
+    let names: Vec<_> = headers.keys().cloned().collect();
+    for name in names {
+        if name == TRANSFER_ENCODING || name.as_str().contains("checksum") {
+            headers.remove(name);
+        }
+    }
+    for (name, value) in [
+        (CONTENT_MD5, STANDARD.encode(md5::compute(&body).0)),
+        (CONTENT_SHA256, hex::encode(digest(body.as_bytes()))),
+    ] {
+        headers.insert(name, value.try_into().expect("a digest is ASCII"));
+    }
+    headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/xml"));
+    headers.insert(CONTENT_LENGTH, body.len().into());
+    Body::from(body)
+}
+
+/// Forwards an authorized request, and delivers its events.
+async fn with_events(
+    app: &Arc<App>,
+    cx: &Context,
+    Address { bucket, key, .. }: &Address,
+    (head, body): (Parts, Body),
+) -> Result<Response<Body>, ApiError> {
     // The documents about buckets belong to the owner of the buckets, also if another account
     // sends the request.
     let mut cx = Cow::Borrowed(cx);
@@ -97,11 +230,8 @@ async fn follow(
     Ok(followed.after(cx, answer).await?.map(Body::from))
 }
 
-/// Sends a request to the server of S3 without looking at it.
-pub(crate) async fn pass(app: &App, request: Request<Body>) -> Result<Response<Body>, ApiError> {
-    let services = &app.lambda.events.services;
-    let answer = services.pass(Service::S3, request).await;
-    answer.map_err(|error| ApiError::new(codes::SERVICE_UNAVAILABLE, error.to_string()))
+async fn pass(app: &App, request: Request<Body>) -> Result<Response<Body>, ApiError> {
+    outside::forward(app, Service::S3, request).await
 }
 
 /// Returns the most bytes that a document takes.
@@ -117,6 +247,14 @@ async fn sent(app: &App, headers: &HeaderMap, body: Body) -> Result<Bytes, ApiEr
     let _room = room.ok_or_else(too_busy)?;
     let body = whole(body).await?;
     check_digest(headers, &body)?;
+    let declared = headers.get(CONTENT_MD5);
+    if declared.is_some_and(|declared| *declared != STANDARD.encode(md5::compute(&body).0)) {
+        let text = "The Content-MD5 you specified did not match what we received.";
+        return Err(ApiError::new(ErrorCode::new("BadDigest", 400), text));
+    }
+    if body.iter().filter(|byte| **byte == b'<').count() > XML_TAGS_MAX {
+        return Err(malformed());
+    }
     Ok(body)
 }
 

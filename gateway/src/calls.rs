@@ -2,7 +2,7 @@
 //! `http/outside.rs`.
 
 use bytes::Bytes;
-use hearth_aws_client::{Body, Service, ServiceError};
+use hearth_aws_client::{Body, Service};
 use hearth_aws_protocol::sigv4::{CONTENT_SHA256, digest};
 use hearth_kit::{Call, Context, Failure};
 use http::header::CONTENT_TYPE;
@@ -17,33 +17,21 @@ use crate::outside::{self, json, s3};
 /// The largest answer that is read, in bytes. A template of CloudFormation has up to 1 MB.
 const ANSWER_MAX_BYTES: usize = 32 << 20;
 
-/// The services outside with a JSON protocol: name, content type and the part of the target before
-/// the dot.
-const TARGETS: [(&str, &str, &str); 3] = [
-    (
-        "dynamodb",
-        "application/x-amz-json-1.0",
-        "DynamoDB_20120810",
-    ),
-    ("kinesis", "application/x-amz-json-1.1", "Kinesis_20131202"),
-    ("sqs", "application/x-amz-json-1.0", "AmazonSQS"),
-];
-
 /// Calls an operation of a service outside, with the permissions of the caller.
 pub(crate) async fn outside(
     app: &App,
     cx: &Context,
     call: Call<'_>,
 ) -> Result<Map<String, Value>, Failure> {
-    let known = TARGETS.iter().find(|(name, ..)| *name == call.service);
-    let Some((_, content_type, prefix)) = known else {
+    let known = outside::named(call.service).and_then(|(_, service)| json::protocol(service));
+    let Some((content_type, [prefix, ..])) = known else {
         let text = format!("Hearth does not have the service {}.", call.service);
         return Err(Failure::new("NotImplemented", text, 501));
     };
     let body = Bytes::from(Value::Object(call.input).to_string());
     let target = format!("{prefix}.{}", call.operation);
     let request = Request::post("/")
-        .header(CONTENT_TYPE, *content_type)
+        .header(CONTENT_TYPE, content_type)
         .header("x-amz-target", target)
         .body(body);
     let request =
@@ -75,31 +63,24 @@ pub(crate) async fn send(
     service: &str,
     request: Request<Bytes>,
 ) -> Result<Response<Bytes>, Failure> {
-    let unavailable =
-        |error: ServiceError| Failure::new("ServiceUnavailable", error.to_string(), 503);
-    let Some((name, service)) = outside::named(service) else {
+    let Some((_, service)) = outside::named(service) else {
         let text = format!("Hearth does not have the service {service}.");
         return Err(Failure::new("NotImplemented", text, 501));
     };
     let (mut parts, body) = request.into_parts();
-    if let Ok(value) = HeaderValue::from_str(&hex::encode(digest(&body))) {
-        parts.headers.insert(CONTENT_SHA256, value);
-    }
     let response = if service == Service::S3 {
+        if let Ok(value) = HeaderValue::from_str(&hex::encode(digest(&body))) {
+            parts.headers.insert(CONTENT_SHA256, value);
+        }
         let address = s3::Address::of(&parts, "", &[])?;
-        s3::settle_source(&mut parts.headers);
-        outside::check(app.auth.root(), cx, &address.needed(&parts)).await?;
+        let address = Box::pin(buckets::authorize(app, cx, address, &mut parts)).await?;
         let app = app.me.upgrade();
         let app =
             app.ok_or_else(|| Failure::new("ServiceUnavailable", "The gateway ends.", 503))?;
         let request = Request::from_parts(parts, Body::from(body));
         Box::pin(buckets::send(&app, cx, &address, request)).await?
     } else {
-        let needed = json::needed(name, cx.scope(), &parts, &body);
-        outside::check(app.auth.root(), cx, &needed).await?;
-        let services = &app.lambda.events.services;
-        let request = Request::from_parts(parts, Body::from(body));
-        services.pass(service, request).await.map_err(unavailable)?
+        Box::pin(json::send(app, cx, service, (parts, body))).await?
     };
     let (parts, body) = response.into_parts();
     let read = Limited::new(body, ANSWER_MAX_BYTES).collect().await;

@@ -337,6 +337,7 @@ fn parts(options: &Options) -> Parts {
     let parts = Parts::default()
         .with(Arc::new(web::Web::new(options)))
         .with(Arc::new(http::sockets::Places::new(options)))
+        .with(Arc::new(outside::lookup::Descriptions::default()))
         .with(Arc::new(own_names(options)));
     match hearth_ecr::Images::new(&options.registries) {
         Some(images) => parts.with(Arc::new(images)),

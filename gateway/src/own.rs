@@ -7,12 +7,14 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use hearth_aws_client::{Own, OwnCaller};
 use hearth_aws_protocol::ApiError;
-use hearth_kit::{Asked, Platform as _};
+use hearth_kit::{Asked, Caller, Platform as _};
 use http::{Request, Response};
 use http_body_util::BodyExt as _;
 
 use crate::app::App;
 use crate::http::answer;
+use crate::outside::{self, Needed};
+use crate::platform;
 
 /// The services of a gateway.
 #[derive(Debug)]
@@ -24,11 +26,36 @@ pub(crate) fn connect(app: &Arc<App>) {
     app.lambda.events.services.set_own(own);
 }
 
+/// Returns the session of a function's role.
+fn session(app: &App, caller: &OwnCaller) -> Result<Caller, ApiError> {
+    let account = caller.account.parse();
+    let account = account.map_err(|_| ApiError::validation("The account is invalid."))?;
+    let identity = app.identity(&account, &caller.role).ok_or_else(|| {
+        if !app.iam.directory.is_complete() {
+            return ApiError::service_unavailable("Not all roles are known here yet.");
+        }
+        ApiError::access_denied(format!("The role {} does not exist.", caller.role))
+    })?;
+    Ok(identity.0)
+}
+
 #[async_trait]
 impl Own for OwnServices {
     fn has(&self, service: &str) -> bool {
         let app = self.0.upgrade();
         app.is_some_and(|app| app.services.named(service).is_some())
+    }
+
+    async fn authorize(&self, caller: &OwnCaller, action: &str, arn: &str) -> Result<(), ApiError> {
+        let app = self.0.upgrade();
+        let app = app.ok_or_else(|| ApiError::service_unavailable("The gateway ends."))?;
+        let cx = platform::context(&app, &session(&app, caller)?, Asked::default());
+        match outside::named(caller.service) {
+            Some(_) => {
+                outside::authorize(&app, &cx, vec![Needed::of_role(&cx, action, arn)?]).await
+            }
+            None => cx.permissions.check(action, arn),
+        }
     }
 
     async fn answer(&self, caller: &OwnCaller, request: Request<Bytes>) -> Response<Bytes> {
@@ -43,12 +70,7 @@ impl Own for OwnServices {
         };
         let id = app.seams.random.uuid();
         let answered = async {
-            let account = caller.account.parse();
-            let account = account.map_err(|_| ApiError::validation("The account is invalid."))?;
-            let identity = app.identity(&account, &caller.role).ok_or_else(|| {
-                let text = format!("The role {} does not exist.", caller.role);
-                ApiError::access_denied(text)
-            })?;
+            let session = session(app, caller)?;
             let asked = Asked {
                 id: id.clone(),
                 origin: format!("http://{}", app.address()),
@@ -57,7 +79,7 @@ impl Own for OwnServices {
             let (parts, body) = request.into_parts();
             let route = service.model.route(&parts, &body);
             let sent = (&parts, &body);
-            Box::pin(answer(app, service, route, (identity.0, asked), sent)).await
+            Box::pin(answer(app, service, route, (session, asked), sent)).await
         };
         match answered.await {
             Ok(response) => {

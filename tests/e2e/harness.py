@@ -140,6 +140,14 @@ class Cluster:
             ),
         )
 
+    def with_role(self):
+        """Creates `ROLE`, with the permissions for all sources and destinations."""
+        trust = {"Effect": "Allow", "Principal": {"Service": "lambda.amazonaws.com"}, "Action": "sts:AssumeRole"}
+        iam, name = self.client(service="iam", retries=5), ROLE.rsplit("/", 1)[1]
+        iam.create_role(RoleName=name, AssumeRolePolicyDocument=json.dumps({"Version": "2012-10-17", "Statement": [trust]}))
+        iam.attach_role_policy(RoleName=name, PolicyArn="arn:aws:iam::aws:policy/AdministratorAccess")
+        return self
+
     def leader(self):
         """The controller that says it leads, or None."""
         for node in self.nodes("controller"):

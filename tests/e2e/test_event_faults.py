@@ -193,7 +193,7 @@ def cluster(tmp_path):
     disk = tmp_path / "data" / "controller-2"
     with small_disk(disk):
         cluster.disk = disk
-        cluster.start()
+        cluster.start().with_role()
         yield cluster
         cluster.stop()
     bus.shutdown()

@@ -38,7 +38,7 @@ def cluster(tmp_path_factory, services):
     path = tmp_path_factory.mktemp("events")
     options = path / "options.toml"
     options.write_text(services.options())
-    cluster = Cluster(path, extra=["--options", str(options), "--event-retry-base-delay", "200ms"]).start()
+    cluster = Cluster(path, extra=["--options", str(options), "--event-retry-base-delay", "200ms"]).start().with_role()
     yield cluster
     cluster.stop()
 
@@ -365,7 +365,7 @@ def test_a_slow_destination_does_not_make_an_event_run_again(tmp_path, name):
         bus.settimeout(60)
         options = tmp_path / "options.toml"
         options.write_text(f'[gateway.endpoints.events]\nurl = "http://127.0.0.1:{bus.getsockname()[1]}"\ntimeout = "60s"\n')
-        cluster = Cluster(tmp_path / "c", extra=["--options", str(options)]).start()
+        cluster = Cluster(tmp_path / "c", extra=["--options", str(options)]).start().with_role()
         try:
             client = cluster.client()
             create(client, name, {"app.py": APP})

@@ -31,7 +31,7 @@ def cluster(tmp_path_factory, services):
     path = tmp_path_factory.mktemp("loops")
     options = path / "options.toml"
     options.write_text(services.options())
-    cluster = Cluster(path, extra=["--options", str(options)]).start()
+    cluster = Cluster(path, extra=["--options", str(options)]).start().with_role()
     yield cluster
     cluster.stop()
 

@@ -37,7 +37,7 @@ def cluster_with(folder, service, port, key):
     url, options = f"http://127.0.0.1:{port}", folder / "options.toml"
     options.write_text(f'[gateway]\ns3_events_token = "{TOKEN}"\n'
                        f'[gateway.endpoints.{service}]\nurl = "{url}"\naccess_key_id = "{key}"\nsecret_access_key = "{SECRET}"\n')
-    cluster = Cluster(folder / "cluster", extra=["--options", str(options)]).start()
+    cluster = Cluster(folder / "cluster", extra=["--options", str(options)]).start().with_role()
     try:
         yield cluster, lambda key: boto3.client(service, "us-east-1", endpoint_url=url, aws_access_key_id=key, aws_secret_access_key=SECRET)
     finally:

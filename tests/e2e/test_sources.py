@@ -45,7 +45,7 @@ def cluster(tmp_path_factory, services):
     path = tmp_path_factory.mktemp("sources")
     options = path / "options.toml"
     options.write_text(services.options())
-    cluster = Cluster(path, controllers=1, workers=1, gateways=2, extra=["--options", str(options), "--log", LOG]).start()
+    cluster = Cluster(path, controllers=1, workers=1, gateways=2, extra=["--options", str(options), "--log", LOG]).start().with_role()
     yield cluster
     cluster.stop()
 

@@ -39,7 +39,7 @@ def cluster(tmp_path_factory, services):
     options.write_text("".join(
         f'[gateway.endpoints.{service}]\nurl = "{services.url}"\naccess_key_id = "{ACCOUNT}"\nsecret_access_key = "secret"\n'
         for service in ("sqs", "kinesis")))
-    cluster = Cluster(path, gateways=2, extra=["--options", str(options)]).start()
+    cluster = Cluster(path, gateways=2, extra=["--options", str(options)]).start().with_role()
     yield cluster
     cluster.stop()
 

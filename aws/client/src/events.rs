@@ -76,7 +76,7 @@ impl Services {
     ) -> Result<(), ServiceError> {
         arn::parse(bus_arn, Service::EventBridge)?;
         let endpoint = &*self
-            .endpoint_as(Service::EventBridge, sender, bus_arn)
+            .endpoint_as(Service::EventBridge, sender, ("events:PutEvents", bus_arn))
             .await?;
         let target = HeaderValue::from_static("AWSEvents.PutEvents");
         let call = Call::post(CONTENT_TYPE, input(bus_arn, event)).with("x-amz-target", target);

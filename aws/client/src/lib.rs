@@ -12,7 +12,8 @@
 //!
 //! An ARN names the target. The request always goes to the service's configured endpoint, even if
 //! the ARN has another region. So no other host is ever contacted. Without an endpoint, the request
-//! goes to the cluster's own service, if there is one ([`Own`]).
+//! goes to the cluster's own service, if there is one ([`Own`]). Each request for a function needs
+//! the permission of its role ([`Own::authorize`]).
 //!
 //! A call is tried up to three times if its error may pass, and each attempt has the endpoint's
 //! timeout. An attempt without an answer may still have had an effect. So a receiver can get a

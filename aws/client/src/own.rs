@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use hearth_aws_protocol::ApiError;
 use http::{Request, Response};
 
 use crate::role::Sender;
@@ -15,6 +16,12 @@ use crate::role::Sender;
 pub trait Own: Debug + Send + Sync {
     /// Whether the cluster has a service, by the service's name in ARNs.
     fn has(&self, service: &str) -> bool;
+
+    /// Checks that the caller's role may run an action, such as `s3:PutObject`, on a resource.
+    ///
+    /// # Errors
+    /// The role does not exist or lacks the permission, or its policies are not known yet.
+    async fn authorize(&self, caller: &OwnCaller, action: &str, arn: &str) -> Result<(), ApiError>;
 
     /// Answers a request of a function.
     async fn answer(&self, caller: &OwnCaller, request: Request<Bytes>) -> Response<Bytes>;
@@ -40,14 +47,13 @@ pub(crate) struct OwnEndpoint {
     pub(crate) caller: OwnCaller,
 }
 
-impl OwnEndpoint {
-    pub(crate) fn new(services: Arc<dyn Own>, service: &'static str, sender: &Sender<'_>) -> Self {
-        let caller = OwnCaller {
+impl OwnCaller {
+    pub(crate) fn new(service: &'static str, sender: &Sender<'_>) -> Self {
+        Self {
             service,
             account: sender.account.to_owned(),
             role: sender.role.to_owned(),
             trace: sender.trace.to_owned(),
-        };
-        Self { services, caller }
+        }
     }
 }

@@ -30,7 +30,9 @@ impl Services {
     ) -> Result<(), ServiceError> {
         let bucket = arn::parse(bucket_arn, Service::S3)?;
         let path = path(bucket.name, key)?;
-        let endpoint = &*self.endpoint_as(Service::S3, sender, bucket_arn).await?;
+        let object = format!("{bucket_arn}/{key}");
+        let access = ("s3:PutObject", &*object);
+        let endpoint = &*self.endpoint_as(Service::S3, sender, access).await?;
         let digest = HeaderValue::try_from(hex::encode(digest(&body)))
             .expect("hexadecimal digits are a header's");
         let call = Call::put(path, CONTENT_TYPE, body).with("x-amz-content-sha256", digest);

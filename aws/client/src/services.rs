@@ -4,12 +4,14 @@
 use std::borrow::Cow;
 use std::sync::{Arc, OnceLock};
 
+use hearth_aws_protocol::ApiError;
 use hearth_node::Seams;
 
 use crate::client::{Client, Endpoint};
 use crate::error::ServiceError;
 use crate::options::{ServicesOptions, ServicesOptionsError};
-use crate::own::{Own, OwnEndpoint};
+use crate::own::{Own, OwnCaller, OwnEndpoint};
+use crate::refusal;
 use crate::remembered::Remembered;
 use crate::role::{RoleKey, Sender};
 use crate::service::{self, Service};
@@ -112,23 +114,52 @@ impl Services {
         Err(ServiceError::Foreign { service, arn })
     }
 
-    /// Returns the endpoint for a function that names `arn`, with the key that signs the function's
-    /// requests.
+    /// Checks that the role of a function may run an action, such as `s3:PutObject`, on a resource.
+    ///
+    /// # Errors
+    /// The role does not exist or lacks the permission, or its policies are not known yet.
+    pub async fn authorize(
+        &self,
+        sender: &Sender<'_>,
+        action: &'static str,
+        arn: &str,
+    ) -> Result<(), ApiError> {
+        let starting = || ApiError::service_unavailable("The gateway starts.");
+        let own = self.own.get().ok_or_else(starting)?;
+        let caller = OwnCaller::new(action.split(':').next().unwrap_or_default(), sender);
+        own.authorize(&caller, action, arn).await
+    }
+
+    /// Returns the endpoint for one action of a function on the resource `arn`. This is the only way
+    /// to an endpoint for a function, and it always involves the function's role. Own services and
+    /// servers with `as_role` check the role themselves. For a server that sees only the operator's
+    /// key, the gateway checks it here.
     pub(crate) async fn endpoint_as(
         &self,
         service: Service,
         sender: &Sender<'_>,
-        arn: &str,
+        (action, arn): (&'static str, &str),
     ) -> Result<Cow<'_, Endpoint>, ServiceError> {
         let endpoint = match (self.endpoint(service), self.own(service)) {
             (Err(_), Some(own)) => {
-                let own = OwnEndpoint::new(Arc::clone(own), service.id(), sender);
+                let own = OwnEndpoint {
+                    services: Arc::clone(own),
+                    caller: OwnCaller::new(service.id(), sender),
+                };
                 return Ok(Cow::Owned(Endpoint::own(service, own)));
             }
             (endpoint, _) => endpoint?,
         };
         if !endpoint.as_role {
             self.check_owner(sender.account, arn)?;
+            self.authorize(sender, action, arn).await.map_err(|error| {
+                // Readers would take a validation error for one about their position.
+                let (status, code) = match error.status().is_server_error() {
+                    true => (503, "ServiceUnavailable"),
+                    false => (403, "AccessDenied"),
+                };
+                refusal::refused(service, status, code, error.message())
+            })?;
             return Ok(Cow::Borrowed(endpoint));
         }
         let mut endpoint = endpoint.clone();

@@ -26,7 +26,8 @@ impl Services {
         attributes: &[MessageAttribute],
     ) -> Result<(), ServiceError> {
         arn::parse(topic_arn, Service::Sns)?;
-        let endpoint = &*self.endpoint_as(Service::Sns, sender, topic_arn).await?;
+        let access = ("sns:Publish", topic_arn);
+        let endpoint = &*self.endpoint_as(Service::Sns, sender, access).await?;
         let call = Call::post(CONTENT_TYPE, form(topic_arn, message, attributes));
         let understand = |answer: Vec<u8>| {
             let answer = String::from_utf8_lossy(&answer);

@@ -144,7 +144,8 @@ impl Services {
         attributes: &[MessageAttribute],
     ) -> Result<(), ServiceError> {
         let queue = arn::parse(queue_arn, Service::Sqs)?;
-        let endpoint = &*self.endpoint_as(Service::Sqs, sender, queue_arn).await?;
+        let access = ("sqs:SendMessage", queue_arn);
+        let endpoint = &*self.endpoint_as(Service::Sqs, sender, access).await?;
         if let Some(url) = self.queue_urls.known(queue_arn) {
             match self.send_message(endpoint, &url, body, attributes).await {
                 // The queue may have been made again in the meantime, with another URL.
@@ -170,7 +171,9 @@ impl Services {
         (most, wait): (usize, Duration),
     ) -> Result<Vec<QueueMessage>, ServiceError> {
         let wait_s = wait.as_secs().min(RECEIVE_WAIT_MAX_S);
-        let (endpoint, url) = self.queue(receiver, queue_arn).await?;
+        let (endpoint, url) = self
+            .queue(receiver, "sqs:ReceiveMessage", queue_arn)
+            .await?;
         let question = ReceiveMessage {
             queue_url: &url,
             max_number_of_messages: most.clamp(1, RECEIVED_MAX),
@@ -195,7 +198,7 @@ impl Services {
         queue_arn: &str,
         receipt_handles: &[&str],
     ) -> Result<(), ServiceError> {
-        let (endpoint, url) = self.queue(receiver, queue_arn).await?;
+        let (endpoint, url) = self.queue(receiver, "sqs:DeleteMessage", queue_arn).await?;
         let mut all = Ok(());
         for some in receipt_handles.chunks(RECEIVED_MAX) {
             let deleted = self.delete_some(&endpoint, queue_arn, &url, some).await;
@@ -246,7 +249,8 @@ impl Services {
         receiver: &Sender<'_>,
         queue_arn: &str,
     ) -> Result<Duration, ServiceError> {
-        let (endpoint, url) = self.queue(receiver, queue_arn).await?;
+        let action = "sqs:GetQueueAttributes";
+        let (endpoint, url) = self.queue(receiver, action, queue_arn).await?;
         let question = GetQueueAttributes {
             queue_url: &url,
             attribute_names: ["VisibilityTimeout"],
@@ -263,10 +267,13 @@ impl Services {
     async fn queue(
         &self,
         who: &Sender<'_>,
+        action: &'static str,
         queue_arn: &str,
     ) -> Result<(Cow<'_, Endpoint>, String), ServiceError> {
         let queue = arn::parse(queue_arn, Service::Sqs)?;
-        let endpoint = self.endpoint_as(Service::Sqs, who, queue_arn).await?;
+        let endpoint = self
+            .endpoint_as(Service::Sqs, who, (action, queue_arn))
+            .await?;
         let url = match self.queue_urls.known(queue_arn) {
             Some(url) => url,
             None => {

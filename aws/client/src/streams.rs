@@ -34,25 +34,37 @@ const WAIT: &str = "x-hearth-wait-ms";
 struct Protocol {
     service: Service,
     content_type: &'static str,
-    list: &'static str,
-    iterator: &'static str,
-    records: &'static str,
+    list: Operation,
+    iterator: Operation,
+    records: Operation,
 }
+
+/// The target of an operation, and its action in policies.
+type Operation = (&'static str, &'static str);
 
 const DYNAMODB: Protocol = Protocol {
     service: Service::DynamoDb,
     content_type: "application/x-amz-json-1.0",
-    list: "DynamoDBStreams_20120810.DescribeStream",
-    iterator: "DynamoDBStreams_20120810.GetShardIterator",
-    records: "DynamoDBStreams_20120810.GetRecords",
+    list: (
+        "DynamoDBStreams_20120810.DescribeStream",
+        "dynamodb:DescribeStream",
+    ),
+    iterator: (
+        "DynamoDBStreams_20120810.GetShardIterator",
+        "dynamodb:GetShardIterator",
+    ),
+    records: ("DynamoDBStreams_20120810.GetRecords", "dynamodb:GetRecords"),
 };
 
 const KINESIS: Protocol = Protocol {
     service: Service::Kinesis,
     content_type: "application/x-amz-json-1.1",
-    list: "Kinesis_20131202.ListShards",
-    iterator: "Kinesis_20131202.GetShardIterator",
-    records: "Kinesis_20131202.GetRecords",
+    list: ("Kinesis_20131202.ListShards", "kinesis:ListShards"),
+    iterator: (
+        "Kinesis_20131202.GetShardIterator",
+        "kinesis:GetShardIterator",
+    ),
+    records: ("Kinesis_20131202.GetRecords", "kinesis:GetRecords"),
 };
 
 /// A page of shards. DynamoDB wraps it into a `StreamDescription`.
@@ -123,9 +135,9 @@ impl Protocol {
         }
     }
 
-    fn call(&self, operation: &'static str, input: &Value) -> Call {
+    fn call(&self, (target, _): Operation, input: &Value) -> Call {
         let call = Call::post(self.content_type, input.to_string());
-        call.with("x-amz-target", HeaderValue::from_static(operation))
+        call.with("x-amz-target", HeaderValue::from_static(target))
     }
 }
 
@@ -140,15 +152,28 @@ impl Services {
         source_arn: &str,
     ) -> Result<Vec<Shard>, ServiceError> {
         let protocol = Protocol::of(source_arn)?;
+        // A reader needs these permissions next. Without them a new mapping is rejected.
+        for (_, action) in [protocol.iterator, protocol.records] {
+            let access = (action, stream_arn(source_arn));
+            self.endpoint_as(protocol.service, reader, access).await?;
+        }
+        let access = (protocol.list.1, source_arn);
         let mut shards = Vec::new();
         let mut input = protocol.stream(source_arn);
         for _ in 0..PAGES_MAX {
             let call = protocol.call(protocol.list, &input);
             let call = call.answered_with(SHARDS_MAX_BYTES, Duration::ZERO);
             let page = if protocol.is_kinesis() {
-                self.ask(&protocol, reader, source_arn, &call).await?
+                match self.ask(&protocol, reader, access, &call).await {
+                    // Older policies allow only this action, which returns the shards too.
+                    Err(error) if error.is_denial() => {
+                        let access = ("kinesis:DescribeStream", source_arn);
+                        self.ask(&protocol, reader, access, &call).await?
+                    }
+                    page => page?,
+                }
             } else {
-                let page = self.ask(&protocol, reader, source_arn, &call);
+                let page = self.ask(&protocol, reader, access, &call);
                 let page: Description = page.await?;
                 page.stream_description
             };
@@ -205,7 +230,8 @@ impl Services {
         };
         input["ShardIteratorType"] = Value::from(kind);
         let call = protocol.call(protocol.iterator, &input);
-        let answer = self.ask::<Iterator>(&protocol, reader, origin.source_arn, &call);
+        let access = (protocol.iterator.1, origin.source_arn);
+        let answer = self.ask::<Iterator>(&protocol, reader, access, &call);
         Ok(answer.await?.shard_iterator)
     }
 
@@ -226,13 +252,13 @@ impl Services {
         let call = call
             .with(WAIT, HeaderValue::from(wait_ms))
             .answered_with(RECORDS_MAX_BYTES, 5 * RECORDS_WAIT);
-        let arn = origin.source_arn;
+        let access = (protocol.records.1, origin.source_arn);
         if protocol.is_kinesis() {
-            let page: Records<KinesisRecord> = self.ask(&protocol, reader, arn, &call).await?;
+            let page: Records<KinesisRecord> = self.ask(&protocol, reader, access, &call).await?;
             let records = page.records.iter().map(|one| one.record(origin, filters));
             return Ok((records.collect(), page.next_shard_iterator));
         }
-        let page: Records<DynamoDbRecord> = self.ask(&protocol, reader, arn, &call).await?;
+        let page: Records<DynamoDbRecord> = self.ask(&protocol, reader, access, &call).await?;
         let records = page.records.into_iter();
         let records = records.map(|one| one.record(origin, filters));
         Ok((records.collect(), page.next_shard_iterator))
@@ -242,10 +268,10 @@ impl Services {
         &self,
         protocol: &Protocol,
         reader: &Sender<'_>,
-        source_arn: &str,
+        (action, source_arn): (&'static str, &str),
         call: &Call,
     ) -> Result<T, ServiceError> {
-        let endpoint = self.endpoint_as(protocol.service, reader, source_arn);
+        let endpoint = self.endpoint_as(protocol.service, reader, (action, stream_arn(source_arn)));
         let endpoint = &*endpoint.await?;
         let understand = |answer: Vec<u8>| {
             serde_json::from_slice(&answer)

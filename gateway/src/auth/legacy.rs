@@ -98,15 +98,26 @@ fn text(parts: &Parts, path: &str, all: &BTreeMap<String, String>) -> String {
         own.or_else(|| all.get(name).map(String::as_str))
             .unwrap_or_default()
     };
-    let headers = parts.headers.iter();
-    let headers = headers.filter_map(|(name, value)| Some((name.as_str(), value.to_str().ok()?)));
+    // Every value of a header is signed, also if it is in the query. The credential is the one
+    // that `name_service` added.
     let moved = all
         .iter()
-        .map(|(name, value)| (name.as_str(), value.as_str()));
-    let amazon = headers
-        .chain(moved)
-        .filter(|(name, _)| name.starts_with("x-amz-"));
-    let amazon: BTreeMap<&str, &str> = amazon.collect();
+        .map(|(name, value)| (name.to_ascii_lowercase(), value.clone()));
+    let mut amazon: BTreeMap<String, String> = BTreeMap::new();
+    for (name, value) in moved {
+        let values = amazon.entry(name).and_modify(|values| values.push(','));
+        values.or_default().push_str(&value);
+    }
+    for name in parts.headers.keys() {
+        let values = parts.headers.get_all(name).iter();
+        let mut values: Vec<_> = values
+            .map(|value| String::from_utf8_lossy(value.as_bytes()).into_owned())
+            .collect();
+        let moved = amazon.remove(name.as_str());
+        values.extend(moved.filter(|moved| !values.contains(moved)));
+        amazon.insert(name.to_string(), values.join(","));
+    }
+    amazon.retain(|name, _| name.starts_with("x-amz-") && name != "x-amz-credential");
     let amazon: String = amazon
         .iter()
         .map(|(name, value)| format!("{name}:{value}\n"))

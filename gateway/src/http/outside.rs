@@ -8,11 +8,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context as Polled, Poll, ready};
 
 use bytes::Bytes;
-use hearth_aws_client::{Body, Service, ServiceError};
+use hearth_aws_client::{Body, Service};
+use hearth_aws_protocol::ApiError;
 use hearth_aws_protocol::other_service::OtherService;
-use hearth_aws_protocol::sigv4::{CONTENT_SHA256, Chunks, StreamedBody, UNSIGNED_PAYLOAD, digest};
-use hearth_aws_protocol::{ApiError, codes};
-use hearth_kit::{Asked, Caller, Context};
+use hearth_aws_protocol::sigv4::{CONTENT_SHA256, Chunks, StreamedBody, UNSIGNED_PAYLOAD};
+use hearth_kit::{Asked, Context};
 use http::header::{
     ACCESS_CONTROL_REQUEST_METHOD, CONTENT_ENCODING, CONTENT_LENGTH, EXPECT, HeaderName,
     HeaderValue, TRANSFER_ENCODING,
@@ -28,7 +28,7 @@ use super::service::{Client, Handled, full};
 use super::signed::{self, Refused};
 use super::{body, origin};
 use crate::app::App;
-use crate::buckets;
+use crate::buckets::{self, AuthorizedAddress};
 use crate::outside::{self, json, s3};
 use crate::platform;
 
@@ -64,7 +64,8 @@ pub(super) async fn handle(
         match signed::read(app, asked, &parts, &mut body).await {
             Ok((caller, sent)) => {
                 seen.by(&caller);
-                let answer = document(app, (name, service), &caller, (parts, sent)).await;
+                let cx = platform::context(app, &caller, Asked::default());
+                let answer = json::send(app, &cx, service, (parts, sent)).await;
                 answer.map_err(|error| refused(error, false))
             }
             Err(refused) => Err(refused),
@@ -86,22 +87,6 @@ fn refused(error: ApiError, must_close: bool) -> Refused {
     Refused { error, must_close }
 }
 
-/// Passes on a request whose body is read already.
-async fn document(
-    app: &Arc<App>,
-    (name, service): Outside,
-    caller: &Caller,
-    (mut parts, sent): (Parts, Bytes),
-) -> Result<Response<Body>, ApiError> {
-    let cx = platform::context(app, caller, Asked::default());
-    let needed = json::needed(name, cx.scope(), &parts, &sent);
-    outside::check(app.auth.root(), &cx, &needed).await?;
-    declare(&mut parts, &hex::encode(digest(&sent)));
-    let request = Request::from_parts(parts, Body::from(sent));
-    let services = &app.lambda.events.services;
-    services.pass(service, request).await.map_err(unavailable)
-}
-
 /// Passes on a request to S3 while its body arrives.
 async fn object(
     app: &Arc<App>,
@@ -120,7 +105,7 @@ async fn object(
         trace_id: trace(&parts.headers).id.to_owned(),
     };
     let prepared = prepare(app, (client, is_preflight), &mut parts, (asked, seen)).await;
-    let (address, streamed, cx) = match prepared {
+    let (streamed, authorized) = match prepared {
         Ok(prepared) => prepared,
         Err(error) => {
             let is_read = !asks_first && body::drain(&mut body).await;
@@ -145,41 +130,37 @@ async fn object(
         is_read: Arc::clone(&is_read),
     };
     let request = Request::from_parts(parts, Body::wrap(passed));
-    let answer = match cx {
-        Some(cx) => Box::pin(buckets::send(app, &cx, &address, request)).await,
-        None => buckets::pass(app, request).await,
+    let answer = match authorized {
+        Some((cx, address)) => Box::pin(buckets::send(app, &cx, &address, request)).await,
+        None => outside::forward(app, Service::S3, request).await,
     };
     answer.map_err(|error| refused(error, !is_read.load(Ordering::Relaxed)))
 }
 
-/// Checks the caller and the permissions, and changes the address to that at the server. The
-/// context is that of the caller. The question of a browser has none.
+/// Checks the caller and the permissions, and changes the address to that at the server. A
+/// browser's preflight request has no caller.
 async fn prepare(
     app: &Arc<App>,
     (client, is_preflight): (Client<'_>, bool),
     parts: &mut Parts,
     (asked, seen): (Asked, &mut Seen),
-) -> Result<(s3::Address, StreamedBody, Option<Context>), ApiError> {
+) -> Result<(StreamedBody, Option<(Context, AuthorizedAddress)>), ApiError> {
     let host = asked.origin.split_once("://").map_or("", |(_, host)| host);
     let advertised = app.options.advertise.split(':').next().unwrap_or_default();
     let domains = ["localhost", app.options.url_domain.as_str(), advertised];
-    let address = s3::Address::of(parts, host, &domains)?;
-    let (streamed, cx) = if is_preflight {
-        (StreamedBody::Plain(UNSIGNED_PAYLOAD.to_owned()), None)
-    } else {
-        let old = app.auth.presigned(parts, &address.path, app.unix_ms());
-        let claimed = old.unwrap_or_else(|| app.auth.begin("s3", parts, app.unix_ms()))?;
-        let (mut caller, streamed) = claimed.streamed(parts)?;
-        caller.source = Some(client.ip);
-        seen.by(&caller);
-        let cx = platform::context(app, &caller, asked);
-        s3::settle_source(&mut parts.headers);
-        outside::check(app.auth.root(), &cx, &address.needed(parts)).await?;
-        (streamed, Some(cx))
-    };
-    let uri = address.path.parse();
-    parts.uri = uri.map_err(|_| ApiError::validation("The address of the request is broken."))?;
-    Ok((address, streamed, cx))
+    let mut address = s3::Address::of(parts, host, &domains)?;
+    if is_preflight {
+        address.canonicalize(parts)?;
+        return Ok((StreamedBody::Plain(UNSIGNED_PAYLOAD.to_owned()), None));
+    }
+    let old = app.auth.presigned(parts, &address.sent_path, app.unix_ms());
+    let claimed = old.unwrap_or_else(|| app.auth.begin("s3", parts, app.unix_ms()))?;
+    let (mut caller, streamed) = claimed.streamed(parts)?;
+    caller.source = Some(client.ip);
+    seen.by(&caller);
+    let cx = platform::context(app, &caller, asked);
+    let address = buckets::authorize(app, &cx, address, parts).await?;
+    Ok((streamed, Some((cx, address))))
 }
 
 /// Declares the digest of the body.
@@ -212,10 +193,6 @@ fn unframe(parts: &mut Parts) {
     {
         headers.insert(CONTENT_ENCODING, value);
     }
-}
-
-fn unavailable(error: ServiceError) -> ApiError {
-    ApiError::new(codes::SERVICE_UNAVAILABLE, error.to_string())
 }
 
 /// A body on its way from the client to the server outside.

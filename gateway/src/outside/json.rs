@@ -1,171 +1,286 @@
-//! The permissions for requests to services with a JSON protocol. The body names the tables, streams
-//! and queues. Source: <https://docs.aws.amazon.com/service-authorization/latest/reference/>
+//! Requests to DynamoDB, Kinesis and SQS. A request is parsed once and authorized. The server gets
+//! a new request that is built from the parsed one.
 
-use std::collections::BTreeSet;
-
-use hearth_aws_protocol::cbor;
-use hearth_kit::Scope;
+use bytes::Bytes;
+use hearth_aws_client::{Body, Service};
+use hearth_aws_protocol::sigv4::{CONTENT_SHA256, digest};
+use hearth_aws_protocol::{ApiError, cbor, codes};
+use hearth_kit::Context;
+use hearth_lambda::errors::too_busy;
+use hearth_node::blocking;
+use http::header::CONTENT_TYPE;
 use http::request::Parts;
-use serde_json::{Map, Value};
+use http::{HeaderMap, Method, Request, Response};
 
-use super::Needed;
+use super::document::{self, Json};
+use super::{Needed, dynamodb, encoded, kinesis, lookup, query_pairs, sqs, tokens};
+use crate::app::App;
 
-/// The members that name one resource, each with the kind of the resource in ARNs.
-const NAMED: [(&str, &str); 4] = [
-    ("TableName", "table/"),
-    ("StreamName", "stream/"),
-    ("QueueName", ""),
-    ("GlobalTableName", "global-table/"),
-];
-/// The members that have the ARN of a resource.
-const ARNS: [&str; 6] = [
-    "TableArn",
-    "ResourceArn",
-    "ResourceARN",
-    "StreamArn",
-    "StreamARN",
+const TARGET: &str = "x-amz-target";
+const FORM: &str = "application/x-www-form-urlencoded";
+/// The client's headers that reach the server. None of them selects a resource.
+const FORWARDED: [&str; 3] = ["x-amzn-query-mode", "x-amzn-trace-id", "x-hearth-wait-ms"];
+/// The members that select a resource. Some servers ignore the case of names.
+const SELECTORS: [&str; 9] = [
     "ConsumerARN",
+    "IndexName",
+    "NextToken",
+    "QueueName",
+    "QueueUrl",
+    "ShardIterator",
+    "StreamARN",
+    "StreamName",
+    "TableName",
 ];
+/// The size from which a body is not processed on a serving thread.
+const LARGE_BYTES: usize = 64 << 10;
 
-/// The operations that say elsewhere which resource they use: in statements in PartiQL, and in the
-/// iterator of a shard. Members with names of resources have no effect there.
-const UNREAD: [&str; 4] = [
-    "BatchExecuteStatement",
-    "ExecuteStatement",
-    "ExecuteTransaction",
-    "GetRecords",
-];
+/// Returns the content type of a service's JSON protocol, and the prefixes of its targets.
+pub(crate) fn protocol(service: Service) -> Option<(&'static str, &'static [&'static str])> {
+    match service {
+        Service::DynamoDb => Some((
+            "application/x-amz-json-1.0",
+            &["DynamoDB_20120810", "DynamoDBStreams_20120810"],
+        )),
+        Service::Kinesis => Some(("application/x-amz-json-1.1", &["Kinesis_20131202"])),
+        Service::Sqs => Some(("application/x-amz-json-1.0", &["AmazonSQS"])),
+        _ => None,
+    }
+}
 
-/// Returns the permissions that a request needs. A request without a known resource needs the
-/// permission for all of them.
-pub(crate) fn needed(service: &str, scope: Scope<'_>, parts: &Parts, body: &[u8]) -> Vec<Needed> {
-    let target = parts.headers.get("x-amz-target");
-    let target = target.and_then(|value| value.to_str().ok());
-    let operation = target.and_then(|target| target.rsplit_once('.'));
-    let operation = operation.map_or("", |(_, operation)| operation);
-    let action = format!("{service}:{operation}");
-    let document = match cbor::is_sent(&parts.headers) {
-        true => cbor::read(body),
-        false => serde_json::from_slice(body).ok(),
-    };
-    let members = match document {
-        Some(Value::Object(members)) => members,
-        _ => Map::new(),
-    };
-    let mut resources = BTreeSet::new();
-    collect(service, scope, &members, &mut resources);
-    for name in ["RequestItems", "TransactItems"] {
-        match members.get(name) {
-            // The keys of a batch are the names of tables.
-            Some(Value::Object(tables)) => {
-                let tables = tables
-                    .keys()
-                    .map(|table| arn(service, scope, "table/", table));
-                resources.extend(tables);
-            }
-            Some(Value::Array(actions)) => {
-                let actions = actions.iter().filter_map(Value::as_object);
-                for one in actions.flat_map(Map::values).filter_map(Value::as_object) {
-                    collect(service, scope, one, &mut resources);
+/// The encoding of a request's body.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Encoding {
+    Json,
+    /// CBOR, which the SDKs for Java send to Kinesis.
+    Cbor,
+    /// A form, which older SDKs send to SQS.
+    Form,
+}
+
+/// A parsed request.
+#[derive(Debug)]
+pub(super) struct Call {
+    pub(super) service: Service,
+    /// The part of the target before the dot.
+    prefix: &'static str,
+    pub(super) operation: String,
+    pub(super) encoding: Encoding,
+    pub(super) input: Json,
+}
+
+/// Authorizes a request and forwards it.
+pub(crate) async fn send(
+    app: &App,
+    cx: &Context,
+    service: Service,
+    (parts, body): (Parts, Bytes),
+) -> Result<Response<Body>, ApiError> {
+    let memory = &app.admission.body_memory;
+    let reserved = memory.take(document::memory_for(body.len()));
+    let _reserved = reserved.ok_or_else(too_busy)?;
+    let (size, headers) = (body.len(), parts.headers.clone());
+    let mut call = by_size(size, move || Call::parse(service, &parts, &body)).await?;
+    call.reject_unenforced()?;
+    let issued_for = tokens::unwrap(app, &mut call);
+    let needed = call.needed(app, cx, issued_for).await;
+    let needed = super::unless_owner(app, cx, needed)?;
+    let stream = needed.first().map(|one| one.resource.clone());
+    super::authorize(app, cx, needed).await?;
+    let (operation, encoding) = (call.operation.clone(), call.encoding);
+    let request = by_size(size, move || call.request(&headers)).await?;
+    let _change = lookup::is_change(&operation).then(|| lookup::Change(app));
+    let response = super::forward(app, service, request).await?;
+    match stream {
+        Some(stream) => tokens::wrap(app, (service, &operation, encoding), &stream, response).await,
+        None => Ok(response),
+    }
+}
+
+/// Runs work on a body, on another thread if the body is large.
+pub(super) async fn by_size<T: Send + 'static>(
+    body_bytes: usize,
+    work: impl FnOnce() -> Result<T, ApiError> + Send + 'static,
+) -> Result<T, ApiError> {
+    if body_bytes < LARGE_BYTES {
+        return work();
+    }
+    let done = blocking::run(work).await;
+    done.map_err(|error| ApiError::internal_failure(error.to_string()))?
+}
+
+fn unknown_operation() -> ApiError {
+    ApiError::new(codes::UNKNOWN_OPERATION, "The operation is not known.")
+}
+
+/// Returns the entry of an operation in a table whose rows list operations, separated by spaces.
+pub(super) fn find<T: Copy>(table: &[(T, &str)], operation: &str) -> Result<T, ApiError> {
+    let mut rows = table.iter();
+    let row = rows.find(|(_, names)| names.split_ascii_whitespace().any(|one| one == operation));
+    row.map(|(entry, _)| *entry).ok_or_else(unknown_operation)
+}
+
+impl Call {
+    /// Builds a request of the gateway itself.
+    pub(super) fn new(service: Service, operation: &str, input: Json) -> Self {
+        Self {
+            service,
+            prefix: protocol(service).map_or("", |(_, prefixes)| prefixes[0]),
+            operation: operation.to_owned(),
+            encoding: Encoding::Json,
+            input,
+        }
+    }
+
+    pub(super) fn parse(service: Service, parts: &Parts, body: &[u8]) -> Result<Self, ApiError> {
+        let header = |name: &str| parts.headers.get(name)?.to_str().ok();
+        let call = match header(TARGET) {
+            None if service == Service::Sqs => Self::parse_form(parts, body)?,
+            Some(target) if parts.method == Method::POST => {
+                let (prefix, operation) = target.split_once('.').unwrap_or_default();
+                let mut prefixes = protocol(service).into_iter().flat_map(|(_, all)| all);
+                let prefix = prefixes.find(|known| **known == prefix);
+                let prefix = *prefix.ok_or_else(unknown_operation)?;
+                let content_type = header(CONTENT_TYPE.as_str()).unwrap_or_default();
+                let (encoding, input) = parse_body(service, content_type, body)?;
+                Self {
+                    prefix,
+                    encoding,
+                    ..Self::new(service, operation, input)
                 }
             }
-            _ => {}
+            _ => return Err(unknown_operation()),
+        };
+        if !call.operation.chars().all(|c| c.is_ascii_alphanumeric()) {
+            return Err(unknown_operation());
+        }
+        for (name, _) in call.input.members() {
+            let is_variant = |known: &&str| name.eq_ignore_ascii_case(known) && **name != **known;
+            if &**name != "StreamArn" && SELECTORS.iter().any(is_variant) {
+                return Err(document::invalid(name));
+            }
+        }
+        Ok(call)
+    }
+
+    /// Parses a request of the query protocol. Its path may be that of the queue's URL.
+    fn parse_form(parts: &Parts, body: &[u8]) -> Result<Self, ApiError> {
+        let form = std::str::from_utf8(body).map_err(|_| document::invalid("Action"))?;
+        let query = parts.uri.query().unwrap_or_default();
+        let pairs = query_pairs(&format!("{query}&{form}").replace('+', " "))?;
+        let mut members: Vec<(Box<str>, Json)> = Vec::new();
+        for (name, value) in pairs {
+            if !name.starts_with("X-Amz-") {
+                members.push((name.into(), Json::Text(value.unwrap_or_default().into())));
+            }
+        }
+        let path = parts.uri.path();
+        if path != "/" && !members.iter().any(|(name, _)| &**name == "QueueUrl") {
+            let url = format!("http://localhost{path}");
+            members.push(("QueueUrl".into(), Json::Text(url.into())));
+        }
+        let input = Json::object(members).ok_or_else(unknown_operation)?;
+        let operation = input.required("Action")?.to_owned();
+        Ok(Self {
+            encoding: Encoding::Form,
+            ..Self::new(Service::Sqs, &operation, input)
+        })
+    }
+
+    /// Rejects the resource policy of a table or a stream. The server sees only the operator's key,
+    /// so nothing would enforce it.
+    fn reject_unenforced(&self) -> Result<(), ApiError> {
+        if self.operation == "PutResourcePolicy" || self.input.has("ResourcePolicy") {
+            let text = "Hearth does not support resource policies of tables and streams. Use \
+                        the policies of users and roles.";
+            return Err(ApiError::validation(text));
+        }
+        Ok(())
+    }
+
+    /// Returns the permissions that the request needs. `issued_for` is the stream of its token.
+    async fn needed(
+        &self,
+        app: &App,
+        cx: &Context,
+        issued_for: Result<Option<String>, ApiError>,
+    ) -> Result<Vec<Needed>, ApiError> {
+        let (scope, stream) = (cx.scope(), issued_for?);
+        match self.service {
+            Service::Kinesis => kinesis::needed(scope, self, stream.as_deref()),
+            Service::Sqs => sqs::needed(scope, self),
+            _ => {
+                let has_keys = super::has_conditions(app, cx) && cx.account() == app.auth.root();
+                let mut all = Vec::new();
+                for access in dynamodb::accesses(scope, self, stream.as_deref())? {
+                    let table = match access.table().filter(|_| has_keys) {
+                        Some(table) => Some(lookup::describe(app, table).await?),
+                        None => None,
+                    };
+                    all.push(access.needed(table.as_deref()));
+                }
+                Ok(all)
+            }
         }
     }
-    if resources.is_empty() || UNREAD.contains(&operation) {
-        resources.clear();
-        resources.insert("*".to_owned());
-    }
-    resources
-        .into_iter()
-        .map(|resource| Needed::new(&action, resource))
-        .collect()
-}
 
-/// Adds the resources that members of a request name.
-fn collect(
-    service: &str,
-    scope: Scope<'_>,
-    members: &Map<String, Value>,
-    resources: &mut BTreeSet<String>,
-) {
-    let text = |name: &str| members.get(name).and_then(Value::as_str);
-    let index = text("IndexName").map_or_else(String::new, |index| format!("/index/{index}"));
-    for (member, kind) in NAMED {
-        if let Some(name) = text(member) {
-            resources.insert(arn(service, scope, kind, name) + &index);
+    /// Builds the request for the server.
+    pub(super) fn request(&self, sent: &HeaderMap) -> Result<Request<Body>, ApiError> {
+        let failed = |error: serde_json::Error| ApiError::internal_failure(error.to_string());
+        let (content_type, body) = match self.encoding {
+            Encoding::Json => (
+                protocol(self.service).map_or("", |(content_type, _)| content_type),
+                serde_json::to_vec(&self.input).map_err(failed)?,
+            ),
+            Encoding::Cbor => {
+                let input = serde_json::to_value(&self.input).map_err(failed)?;
+                (cbor::CONTENT_TYPE, cbor::write(&input, "Data"))
+            }
+            Encoding::Form => {
+                let pairs = self.input.members().iter().map(|(name, value)| {
+                    let value = value.as_str().unwrap_or_default();
+                    format!("{}={}", encoded(name), encoded(value))
+                });
+                (FORM, pairs.collect::<Vec<_>>().join("&").into_bytes())
+            }
+        };
+        let mut request = Request::post("/")
+            .header(CONTENT_TYPE, content_type)
+            .header(CONTENT_SHA256, hex::encode(digest(&body)));
+        if self.encoding != Encoding::Form {
+            request = request.header(TARGET, format!("{}.{}", self.prefix, self.operation));
         }
+        for name in FORWARDED {
+            if let Some(value) = sent.get(name) {
+                request = request.header(name, value);
+            }
+        }
+        let request = request.body(Body::from(body));
+        request.map_err(|error| ApiError::internal_failure(error.to_string()))
     }
-    let arns = ARNS.into_iter().filter_map(text);
-    resources.extend(arns.map(str::to_owned));
-    // The last part of a queue's URL is its name.
-    let queue = text("QueueUrl").and_then(|url| url.rsplit('/').next());
-    resources.extend(queue.map(|name| scope.arn(service, name)));
 }
 
-fn arn(service: &str, scope: Scope<'_>, kind: &str, name: &str) -> String {
-    match name.starts_with("arn:") {
-        true => name.to_owned(),
-        false => scope.arn(service, &format!("{kind}{name}")),
+fn parse_body(
+    service: Service,
+    content_type: &str,
+    body: &[u8],
+) -> Result<(Encoding, Json), ApiError> {
+    match content_type.split(';').next().unwrap_or_default().trim() {
+        cbor::CONTENT_TYPE if service == Service::Kinesis => {
+            let input = cbor::read(body);
+            let input = input.ok_or_else(|| ApiError::serialization("The body is not CBOR."))?;
+            Ok((Encoding::Cbor, Json::parse(input.to_string().as_bytes())?))
+        }
+        "application/x-amz-json-1.0" | "application/x-amz-json-1.1" | "application/json" => {
+            let body = if body.is_empty() { b"{}" } else { body };
+            Ok((Encoding::Json, Json::parse(body)?))
+        }
+        _ => Err(ApiError::serialization(
+            "The content type is not supported.",
+        )),
     }
 }
 
 #[cfg(test)]
-mod tests {
-    use http::Request;
-
-    use super::*;
-
-    #[test]
-    fn every_table_of_a_request_needs_the_permission() {
-        let account = "123456789012".parse().unwrap();
-        let scope = Scope {
-            region: "r",
-            account: &account,
-        };
-        let table = |name: &str| format!("arn:aws:dynamodb:r:123456789012:table/{name}");
-        for (operation, body, resources) in [
-            ("PutItem", r#"{"TableName": "a"}"#, vec![table("a")]),
-            (
-                "Query",
-                r#"{"TableName": "a", "IndexName": "i"}"#,
-                vec![table("a/index/i")],
-            ),
-            (
-                "BatchGetItem",
-                r#"{"RequestItems": {"a": {}, "b": {}}}"#,
-                vec![table("a"), table("b")],
-            ),
-            (
-                "TransactWriteItems",
-                r#"{"TransactItems": [{"Put": {"TableName": "a"}}, {"Delete": {"TableName": "b"}}]}"#,
-                vec![table("a"), table("b")],
-            ),
-            ("ListTables", "{}", vec!["*".to_owned()]),
-            (
-                "ExecuteStatement",
-                r#"{"Statement": "SELECT * FROM b", "TableName": "a"}"#,
-                vec!["*".to_owned()],
-            ),
-            (
-                "GetRecords",
-                r#"{"ShardIterator": "of b", "StreamArn": "a"}"#,
-                vec!["*".to_owned()],
-            ),
-            ("ListTables", "no JSON", vec!["*".to_owned()]),
-        ] {
-            let target = format!("DynamoDB_20120810.{operation}");
-            let request = Request::post("/").header("x-amz-target", target).body(());
-            let (parts, ()) = request.unwrap().into_parts();
-            let needed = needed("dynamodb", scope, &parts, body.as_bytes());
-            let found: Vec<_> = needed.iter().map(|one| one.resource.clone()).collect();
-            assert_eq!(found, resources, "{operation}");
-            assert_eq!(needed[0].action, format!("dynamodb:{operation}"));
-        }
-        let request = Request::post("/").header("content-type", cbor::CONTENT_TYPE);
-        let (parts, ()) = request.body(()).unwrap().into_parts();
-        let body = cbor::write(&serde_json::json!({"TableName": "a"}), "");
-        let needed = needed("dynamodb", scope, &parts, &body);
-        assert_eq!(needed[0].resource, table("a"));
-    }
-}
+#[path = "json_tests.rs"]
+mod tests;

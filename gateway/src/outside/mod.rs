@@ -1,19 +1,63 @@
-//! The rules for requests that are passed on to servers outside the cluster: S3, DynamoDB, Kinesis
-//! and SQS. `http/outside.rs` uses the modules for the steps of a request.
-//! - `s3` finds the bucket and the key of a request, and the action for policies.
-//! - `json` finds the tables, streams and queues of the other services' requests.
+//! Requests to servers outside the cluster: S3, DynamoDB, Kinesis and SQS. A server sees only the
+//! operator's key, so the gateway parses a request once, authorizes the parsed request, and forwards
+//! exactly that.
+//! - `s3` parses the head of a request to S3, and `xml` its body. `s3_actions` and `s3_access` have
+//!   its permissions.
+//! - `json` parses the requests to the other services, with the parser in `document`.
+//! - `dynamodb`, `kinesis` and `sqs` have their permissions, and `resource` the ARNs in them.
+//! - `expression` and `partiql` find the tables, attributes and keys in DynamoDB's languages.
+//! - `tokens` binds shard iterators to their streams.
+//! - `lookup` reads tags and key schemas for condition keys.
+//! - `public_access` enforces the settings of buckets against public policies.
 
+mod document;
+mod dynamodb;
+mod expression;
 pub(crate) mod json;
+mod kinesis;
+pub(crate) mod lookup;
+mod partiql;
+pub(crate) mod public_access;
+mod resource;
 pub(crate) mod s3;
+mod s3_access;
+mod s3_actions;
+mod sqs;
+mod tokens;
+pub(crate) mod xml;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use hearth_aws_client::Service;
-use hearth_aws_protocol::{ApiError, sigv4};
+use hearth_aws_client::{Body, Service};
+use hearth_aws_protocol::{ApiError, codes, sigv4};
 use hearth_core::ids::AccountId;
 use hearth_core::policy::Policy;
 use hearth_kit::{Context, Question};
 use http::request::Parts;
+use http::{Request, Response};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
+
+use self::document::{Json, invalid};
+use self::resource::{Resource, Target};
+use crate::app::App;
+
+/// The condition key whose values are the keys that were evaluated. Other keys are unknown.
+const KNOWN: &str = "hearth:known";
+/// The most tags in a request, and the longest key or value in bytes.
+const TAGS_MAX: usize = 200;
+const TAG_MAX_BYTES: usize = 1_024;
+/// The most parameters in a query or a form.
+const PARAMETERS_MAX: usize = 2_000;
+/// All characters except RFC 3986's unreserved ones.
+const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
+    .remove(b'-')
+    .remove(b'.')
+    .remove(b'_')
+    .remove(b'~');
+
+/// Tags, as keys and values.
+pub(crate) type Tags = Vec<(String, String)>;
 
 /// The services outside, by their names in credential scopes.
 pub(crate) const SERVICES: [(&str, Service); 4] = [
@@ -33,15 +77,49 @@ pub(crate) fn of(parts: &Parts) -> Option<(&'static str, Service)> {
     named(&sigv4::claimed_service(parts)?)
 }
 
+fn encoded(text: &str) -> String {
+    utf8_percent_encode(text, ESCAPED).to_string()
+}
+
+fn decoded(text: &str) -> Result<String, ApiError> {
+    let decoded = percent_decode_str(text).decode_utf8();
+    let decoded = decoded.map_err(|_| ApiError::validation("The request is not valid UTF-8."))?;
+    Ok(decoded.into_owned())
+}
+
+/// Returns the decoded parameters of a query. Servers disagree about repeated names, so these are
+/// rejected.
+fn query_pairs(query: &str) -> Result<Vec<(String, Option<String>)>, ApiError> {
+    let (mut pairs, mut names) = (Vec::new(), BTreeSet::new());
+    for pair in query.split('&').filter(|pair| !pair.is_empty()) {
+        let (name, value) = match pair.split_once('=') {
+            Some((name, value)) => (decoded(name)?, Some(decoded(value)?)),
+            None => (decoded(pair)?, None),
+        };
+        if !names.insert(name.clone()) || names.len() > PARAMETERS_MAX {
+            let text = "The request has a repeated parameter, or too many.";
+            return Err(ApiError::validation(text));
+        }
+        pairs.push((name, value));
+    }
+    Ok(pairs)
+}
+
 /// A permission that a request needs.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Needed {
     /// The action, such as `s3:GetObject`.
-    pub(crate) action: String,
-    /// The resource's ARN, or `*`.
-    pub(crate) resource: String,
-    /// The condition keys of the request.
-    pub(crate) context: Vec<(&'static str, String)>,
+    action: String,
+    /// The resource's ARN. It is `*` only for actions without a resource.
+    resource: String,
+    /// Another ARN by which the request names the resource. It needs the permission too.
+    alias: Option<String>,
+    /// The condition keys of the request, with names in lower case.
+    context: Vec<(String, String)>,
+    /// The resource whose tags are `aws:ResourceTag`.
+    tagged: Option<Resource>,
+    /// The path and query of the tags that are `s3:ExistingObjectTag`.
+    object_tags: Option<String>,
 }
 
 impl Needed {
@@ -49,8 +127,85 @@ impl Needed {
         Self {
             action: action.into(),
             resource: resource.into(),
-            context: Vec::new(),
+            ..Self::default()
         }
+    }
+
+    /// Returns the permission of a function or a pipe for its source or destination.
+    pub(crate) fn of_role(cx: &Context, action: &str, arn: &str) -> Result<Self, ApiError> {
+        match action.split(':').next().unwrap_or_default() {
+            "s3" => s3_access::of_new_object(arn),
+            service => Ok(Target::parse(cx.scope(), service, ("ARN", arn))?
+                .0
+                .needed(action)),
+        }
+    }
+
+    /// Sets a condition key. Without values, the key is known to be absent.
+    fn set(&mut self, key: &str, values: impl IntoIterator<Item = impl Into<String>>) {
+        self.context.push((KNOWN.to_owned(), key.to_owned()));
+        let values = values.into_iter();
+        let pairs = values.map(|value| (key.to_owned(), value.into()));
+        self.context.extend(pairs);
+    }
+
+    /// Sets a family of condition keys, such as `aws:resourcetag/`.
+    fn set_tags(&mut self, family: &str, tags: &Tags) {
+        self.context.push((KNOWN.to_owned(), family.to_owned()));
+        for (key, value) in tags {
+            let key = format!("{family}{}", key.to_ascii_lowercase());
+            self.context.push((key, value.clone()));
+        }
+    }
+
+    /// Sets the tags of a request. `keys` is the condition key with their keys.
+    fn set_new_tags(&mut self, (family, keys): (&str, &str), tags: &Tags) -> Result<(), ApiError> {
+        let is_long = |(key, value): &(String, String)| key.len().max(value.len()) > TAG_MAX_BYTES;
+        if tags.len() > TAGS_MAX || tags.iter().any(is_long) {
+            return Err(invalid("Tags"));
+        }
+        self.set_tags(family, tags);
+        self.set(keys, tags.iter().map(|(key, _)| key));
+        Ok(())
+    }
+
+    /// Adds the tags that a request of a JSON protocol sets or removes.
+    fn with_request_tags(mut self, call: &json::Call) -> Result<Self, ApiError> {
+        let (operation, input) = (&call.operation, &call.input);
+        let is = |verbs: &[&str]| verbs.iter().any(|verb| operation.starts_with(verb));
+        if call.encoding == json::Encoding::Form {
+            // The keys stay unknown.
+        } else if is(&["RemoveTags", "Untag"]) {
+            let keys = input.get("TagKeys").elements().iter().map(Json::as_str);
+            let keys: Option<Vec<&str>> = keys.collect();
+            let keys = keys.filter(|keys| keys.len() <= TAGS_MAX);
+            self.set("aws:tagkeys", keys.ok_or_else(|| invalid("TagKeys"))?);
+            self.set_tags("aws:requesttag/", &Tags::new());
+        } else if is(&["AddTags", "Create", "Register", "Tag"]) {
+            let member = if operation == "CreateQueue" {
+                "tags"
+            } else {
+                "Tags"
+            };
+            let mut tags = Tags::new();
+            // DynamoDB has a list of tags, the others a map. A server ignores the other form.
+            match (input.get(member), call.service == Service::DynamoDb) {
+                (Json::Null, _) => {}
+                (Json::List(all), true) => {
+                    for tag in all {
+                        tags.push((tag.required("Key")?.into(), tag.required("Value")?.into()));
+                    }
+                }
+                (map @ Json::Object(all), false) => {
+                    for (key, _) in all {
+                        tags.push((key.to_string(), map.required(key)?.to_owned()));
+                    }
+                }
+                _ => return Err(invalid(member)),
+            }
+            self.set_new_tags(("aws:requesttag/", "aws:tagkeys"), &tags)?;
+        }
+        Ok(self)
     }
 
     /// Returns the policy of the bucket that the permission is for.
@@ -75,24 +230,81 @@ impl Needed {
     }
 }
 
-/// Checks that the caller has all permissions for a request. The server outside knows one key, so
-/// it keeps the resources of one account: that of the operator's credentials. Other accounts reach
-/// the buckets whose policies allow it.
-pub(crate) async fn check(
-    owner: &AccountId,
+/// Whether policies decide about a caller. The root of the servers' account has all permissions.
+pub(crate) fn has_conditions(app: &App, cx: &Context) -> bool {
+    let is_owner = cx.caller.is_root() && cx.account() == app.auth.root();
+    !is_owner || cx.permissions.check("*", "*").is_err()
+}
+
+/// Rejects a request whose permissions are not known, unless its caller has all permissions. That
+/// caller can use every operation of the server, and gets the server's own errors.
+pub(crate) fn unless_owner(
+    app: &App,
     cx: &Context,
-    needed: &[Needed],
+    needed: Result<Vec<Needed>, ApiError>,
+) -> Result<Vec<Needed>, ApiError> {
+    match needed {
+        Err(_) if !has_conditions(app, cx) => Ok(Vec::new()),
+        needed => needed,
+    }
+}
+
+/// Checks that the caller has all permissions for a request, with the tags of its resources.
+pub(crate) async fn authorize(
+    app: &App,
+    cx: &Context,
+    needed: Vec<Needed>,
 ) -> Result<(), ApiError> {
+    let (owner, services) = (app.auth.root(), &app.lambda.events.services);
+    for mut one in needed {
+        let is_reachable = |resource: &&Resource| {
+            let is_shared = matches!(resource, Resource::Bucket(_));
+            services.is_outside(resource.service()) && (is_shared || cx.account() == owner)
+        };
+        let tagged = one.tagged.as_ref().filter(|_| has_conditions(app, cx));
+        if let Some(resource) = tagged.filter(is_reachable)
+            && let Some(tags) = &lookup::describe(app, resource).await?.tags
+        {
+            one.set_tags("aws:resourcetag/", tags);
+            if one.action.starts_with("s3:") {
+                one.set_tags("s3:buckettag/", tags);
+            }
+        }
+        if cx.account() != owner
+            && let Some(Resource::Bucket(bucket)) = &one.tagged
+            && let Some(policy) = one.policy(owner, cx).await?
+        {
+            public_access::check(app, bucket, &policy, public_access::RESTRICT_BUCKET).await?;
+        }
+        let mut checked = check(owner, cx, &one).await;
+        // A request that is allowed while a key is unknown is allowed with any value of it. So only
+        // a denial costs the request for an object's tags.
+        if checked.is_err()
+            && let Some(path) = &one.object_tags
+            && let Some(tags) = lookup::s3_tags(app, path).await?
+        {
+            one.set_tags("s3:existingobjecttag/", &tags);
+            checked = check(owner, cx, &one).await;
+        }
+        checked?;
+    }
+    Ok(())
+}
+
+/// Evaluates the policies for one permission. The server outside knows one key, so it keeps the
+/// resources of one account: that of the operator's credentials. Other accounts reach the buckets
+/// whose policies allow it.
+async fn check(owner: &AccountId, cx: &Context, needed: &Needed) -> Result<(), ApiError> {
     let is_own = cx.account() == owner;
-    for one in needed {
-        let policy = one.policy(owner, cx).await?;
-        let context = one.context.iter();
-        let context: Vec<_> = context.map(|(key, value)| (*key, value.as_str())).collect();
+    let policy = needed.policy(owner, cx).await?;
+    let context = needed.context.iter();
+    let context: Vec<_> = context.map(|(key, value)| (&**key, &**value)).collect();
+    for resource in std::iter::once(&needed.resource).chain(&needed.alias) {
         let question = Question {
             policy: policy.as_deref(),
             is_own,
             context: &context,
-            ..Question::new(&one.action, &one.resource)
+            ..Question::new(&needed.action, resource)
         };
         if !is_own && !cx.permissions.is_let(&question) {
             let text =
@@ -104,11 +316,20 @@ pub(crate) async fn check(
     Ok(())
 }
 
+/// Sends an authorized request to a server, signed with the operator's key.
+pub(crate) async fn forward(
+    app: &App,
+    service: Service,
+    request: Request<Body>,
+) -> Result<Response<Body>, ApiError> {
+    let response = app.lambda.events.services.pass(service, request).await;
+    response.map_err(|error| ApiError::new(codes::SERVICE_UNAVAILABLE, error.to_string()))
+}
+
 #[cfg(test)]
 mod tests {
     use hearth_kit::{Memory, Permissions, run};
     use hearth_s3events::Followed;
-    use http::{Request, Response};
 
     use super::*;
 
@@ -119,13 +340,8 @@ mod tests {
         let other: AccountId = "222222222222".parse().unwrap();
         let memory = Memory::new(0);
         for (service, _) in SERVICES {
-            let request = Request::get("/bucket/key").header("x-amz-target", "T.Operation");
-            let (parts, ()) = request.body(()).unwrap().into_parts();
-            let needed = |cx: &Context| match service {
-                "s3" => s3::Address::of(&parts, "", &[]).unwrap().needed(&parts),
-                _ => json::needed(service, cx.scope(), &parts, b"{}"),
-            };
-            let ask = |cx: Context| run(check(&owner, &cx, &needed(&cx)));
+            let action = format!("{service}:Operation");
+            let ask = |cx: Context| run(check(&owner, &cx, &Needed::new(&action, "*")));
             assert!(ask(memory.context(&owner)).is_ok(), "{service}");
             let refused = ask(memory.context(&other)).unwrap_err();
             assert!(
@@ -137,10 +353,6 @@ mod tests {
                 Err(ApiError::access_denied(asked.action))
             });
             let refused = ask(without_permission).unwrap_err();
-            let action = match service {
-                "s3" => "s3:GetObject".to_owned(),
-                _ => format!("{service}:Operation"),
-            };
             assert_eq!(refused.message(), action);
         }
     }
@@ -168,7 +380,7 @@ mod tests {
         ] {
             let (parts, ()) = Request::get(path).body(()).unwrap().into_parts();
             let needed = s3::Address::of(&parts, "", &[]).unwrap().needed(&parts);
-            let checked = run(check(&owner, &other, &needed));
+            let checked = run(check(&owner, &other, &needed.unwrap()[0]));
             assert_eq!(checked.is_ok(), is_allowed, "{path}");
         }
     }

@@ -1,15 +1,16 @@
-//! Requests to S3. The bucket is in the host or in the path, and the action follows from the method
-//! and the name of a subresource. Source:
-//! <https://docs.aws.amazon.com/AmazonS3/latest/API/API_Operations_Amazon_Simple_Storage_Service.html>
+//! The head of a request to S3. Its bucket, key, query and copy source are parsed, and the server
+//! gets them in one canonical spelling.
 
 use std::net::IpAddr;
 
-use hearth_aws_protocol::ApiError;
+use hearth_aws_protocol::{ApiError, ErrorCode};
+use http::header::{Entry, HeaderName};
 use http::request::Parts;
-use http::{HeaderMap, HeaderValue, Method};
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
+use http::{HeaderMap, HeaderValue};
 
-use super::Needed;
+use super::{decoded, encoded, query_pairs, resource};
+
+pub(crate) use super::s3_access::Document;
 
 /// The parameters of a presigned URL. They are replaced by a new signature.
 const SIGNATURE: [&str; 11] = [
@@ -26,406 +27,194 @@ const SIGNATURE: [&str; 11] = [
     "x-amz-security-token",
 ];
 
-/// A subresource: the parameter, and the ends of the actions to read it, to write it and to delete
-/// it. Servers ignore it if the method of the request has no action here.
-type Subresource = (&'static str, &'static str, &'static str, &'static str);
-
-const OF_BUCKETS: [Subresource; 24] = [
-    (
-        "accelerate",
-        "GetAccelerateConfiguration",
-        "PutAccelerateConfiguration",
-        "",
-    ),
-    ("acl", "GetBucketAcl", "PutBucketAcl", ""),
-    (
-        "analytics",
-        "GetAnalyticsConfiguration",
-        "PutAnalyticsConfiguration",
-        "PutAnalyticsConfiguration",
-    ),
-    ("cors", "GetBucketCORS", "PutBucketCORS", "PutBucketCORS"),
-    (
-        "encryption",
-        "GetEncryptionConfiguration",
-        "PutEncryptionConfiguration",
-        "PutEncryptionConfiguration",
-    ),
-    (
-        "intelligent-tiering",
-        "GetIntelligentTieringConfiguration",
-        "PutIntelligentTieringConfiguration",
-        "PutIntelligentTieringConfiguration",
-    ),
-    (
-        "inventory",
-        "GetInventoryConfiguration",
-        "PutInventoryConfiguration",
-        "PutInventoryConfiguration",
-    ),
-    (
-        "lifecycle",
-        "GetLifecycleConfiguration",
-        "PutLifecycleConfiguration",
-        "PutLifecycleConfiguration",
-    ),
-    ("location", "GetBucketLocation", "", ""),
-    ("logging", "GetBucketLogging", "PutBucketLogging", ""),
-    (
-        "metrics",
-        "GetMetricsConfiguration",
-        "PutMetricsConfiguration",
-        "PutMetricsConfiguration",
-    ),
-    (
-        "notification",
-        "GetBucketNotification",
-        "PutBucketNotification",
-        "",
-    ),
-    (
-        "object-lock",
-        "GetBucketObjectLockConfiguration",
-        "PutBucketObjectLockConfiguration",
-        "",
-    ),
-    (
-        "ownershipControls",
-        "GetBucketOwnershipControls",
-        "PutBucketOwnershipControls",
-        "PutBucketOwnershipControls",
-    ),
-    (
-        "policy",
-        "GetBucketPolicy",
-        "PutBucketPolicy",
-        "DeleteBucketPolicy",
-    ),
-    ("policyStatus", "GetBucketPolicyStatus", "", ""),
-    (
-        "publicAccessBlock",
-        "GetBucketPublicAccessBlock",
-        "PutBucketPublicAccessBlock",
-        "PutBucketPublicAccessBlock",
-    ),
-    (
-        "replication",
-        "GetReplicationConfiguration",
-        "PutReplicationConfiguration",
-        "PutReplicationConfiguration",
-    ),
-    (
-        "requestPayment",
-        "GetBucketRequestPayment",
-        "PutBucketRequestPayment",
-        "",
-    ),
-    (
-        "tagging",
-        "GetBucketTagging",
-        "PutBucketTagging",
-        "PutBucketTagging",
-    ),
-    ("uploads", "ListBucketMultipartUploads", "", ""),
-    (
-        "versioning",
-        "GetBucketVersioning",
-        "PutBucketVersioning",
-        "",
-    ),
-    ("versions", "ListBucketVersions", "", ""),
-    (
-        "website",
-        "GetBucketWebsite",
-        "PutBucketWebsite",
-        "DeleteBucketWebsite",
-    ),
-];
-
-const OF_OBJECTS: [Subresource; 7] = [
-    ("acl", "GetObjectAcl", "PutObjectAcl", ""),
-    ("attributes", "GetObjectAttributes", "", ""),
-    ("legal-hold", "GetObjectLegalHold", "PutObjectLegalHold", ""),
-    ("retention", "GetObjectRetention", "PutObjectRetention", ""),
-    (
-        "tagging",
-        "GetObjectTagging",
-        "PutObjectTagging",
-        "DeleteObjectTagging",
-    ),
-    (
-        "uploadId",
-        "ListMultipartUploadParts",
-        "PutObject",
-        "AbortMultipartUpload",
-    ),
-    (
-        "versionId",
-        "GetObjectVersion",
-        "PutObject",
-        "DeleteObjectVersion",
-    ),
-];
-
-/// Subresources of objects for requests with the method POST.
-const OF_POSTS: [Subresource; 4] = [
-    ("restore", "", "RestoreObject", ""),
-    ("select", "", "GetObject", ""),
-    ("uploadId", "", "PutObject", ""),
-    ("uploads", "", "PutObject", ""),
-];
-
-/// The headers of new objects that need an action beside `s3:PutObject`. Source:
-/// <https://docs.aws.amazon.com/service-authorization/latest/reference/list_s3.html>
-const OF_HEADERS: [(&str, &str); 8] = [
-    ("x-amz-acl", "s3:PutObjectAcl"),
-    ("x-amz-grant-full-control", "s3:PutObjectAcl"),
-    ("x-amz-grant-read", "s3:PutObjectAcl"),
-    ("x-amz-grant-read-acp", "s3:PutObjectAcl"),
-    ("x-amz-grant-write-acp", "s3:PutObjectAcl"),
-    ("x-amz-object-lock-legal-hold", "s3:PutObjectLegalHold"),
-    ("x-amz-object-lock-mode", "s3:PutObjectRetention"),
-    ("x-amz-tagging", "s3:PutObjectTagging"),
-];
-
-/// The ends of the actions with another name for versions: `s3:GetObjectVersionTagging`.
-const OF_VERSIONS: [&str; 3] = ["Acl", "Attributes", "Tagging"];
-
 /// The header with the object to copy.
-const COPY_SOURCE: &str = "x-amz-copy-source";
+pub(super) const COPY_SOURCE: &str = "x-amz-copy-source";
+/// The starts of the `x-amz-*` names that no policy evaluates. They may be repeated in headers, and
+/// they stay in the query.
+const NEUTRAL: [&str; 7] = [
+    "x-amz-checksum-",
+    "x-amz-content-sha256",
+    "x-amz-meta-",
+    "x-amz-object-attributes",
+    "x-amz-optional-object-attributes",
+    "x-amz-sdk-",
+    "x-amz-user-agent",
+];
+/// The longest key, in bytes.
+const KEY_MAX_BYTES: usize = 1_024;
 
-/// The characters that stay as they are in the object to copy.
-const PLAIN: &AsciiSet = &NON_ALPHANUMERIC
-    .remove(b'-')
-    .remove(b'.')
-    .remove(b'_')
-    .remove(b'~')
-    .remove(b'/');
+fn invalid_argument(text: impl Into<String>) -> ApiError {
+    ApiError::new(ErrorCode::new("InvalidArgument", 400), text)
+}
 
-/// Writes the object to copy in one form. AWS also takes a whole address, and a plus for a space.
-/// The server must not read another object than the one whose permission is checked.
-pub(crate) fn settle_source(headers: &mut HeaderMap) {
-    let Some(source) = headers.get(COPY_SOURCE) else {
-        return;
-    };
-    let source = String::from_utf8_lossy(source.as_bytes());
-    let version = source.find("?versionId=").unwrap_or(source.len());
-    let (path, version) = source.split_at(version);
-    let address = path
-        .strip_prefix("http://")
-        .or_else(|| path.strip_prefix("https://"));
-    let path = match address {
-        Some(address) => address.split_once('/').map_or("", |(_, path)| path),
-        None => path,
-    };
-    let path = path.replace('+', " ");
-    let path = percent_decode_str(&path).decode_utf8_lossy();
-    let path = utf8_percent_encode(path.strip_prefix('/').unwrap_or(&path), PLAIN);
-    if let Ok(settled) = HeaderValue::from_str(&format!("{path}{version}")) {
-        headers.insert(COPY_SOURCE, settled);
+/// Whether a name in lower case is that of a header that policies may evaluate.
+fn is_significant(name: &str) -> bool {
+    name.starts_with("x-amz-") && !NEUTRAL.iter().any(|start| name.starts_with(start))
+}
+
+/// An object, or one of its versions.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Object {
+    pub(super) bucket: String,
+    pub(super) key: String,
+    pub(super) version: Option<String>,
+}
+
+impl Object {
+    /// Parses the copy source. AWS also accepts a whole URL, and a plus sign for a space.
+    pub(super) fn copied(headers: &HeaderMap) -> Result<Option<Self>, ApiError> {
+        let Some(source) = headers.get(COPY_SOURCE) else {
+            return Ok(None);
+        };
+        let invalid = || invalid_argument("Invalid copy source object key");
+        let source = std::str::from_utf8(source.as_bytes()).map_err(|_| invalid())?;
+        let (path, version) = match source.split_once("?versionId=") {
+            Some((path, version)) => (path, Some(decoded(version)?)),
+            None => (source, None),
+        };
+        let mut schemes = ["http://", "https://"].into_iter();
+        let path = match schemes.find_map(|scheme| path.strip_prefix(scheme)) {
+            Some(url) => url.split_once('/').map_or("", |(_, path)| path),
+            None => path,
+        };
+        let path = decoded(&path.replace('+', " "))?;
+        let (bucket, key) = path
+            .strip_prefix('/')
+            .unwrap_or(&path)
+            .split_once('/')
+            .unzip();
+        match (bucket, key) {
+            (Some(bucket), Some(key)) if !key.is_empty() && validate(bucket, key).is_ok() => {
+                Ok(Some(Self {
+                    bucket: bucket.to_owned(),
+                    key: key.to_owned(),
+                    version,
+                }))
+            }
+            _ => Err(invalid()),
+        }
+    }
+
+    /// Returns the encoded bucket and key, and the query with the version and a subresource.
+    pub(super) fn path(&self, subresource: Option<&str>) -> String {
+        let version = self.version.as_deref().map(encoded);
+        let version = version.map(|version| format!("versionId={version}"));
+        let query: Vec<&str> = subresource.into_iter().chain(version.as_deref()).collect();
+        let mark = if query.is_empty() { "" } else { "?" };
+        let key = encoded_key(&self.key);
+        format!("{}/{key}{mark}{}", self.bucket, query.join("&"))
     }
 }
 
-/// Returns the permission to end the retention of objects, if a request asks for it.
-fn bypass(parts: &Parts, objects: &str) -> Option<Needed> {
-    let asked = parts.headers.get("x-amz-bypass-governance-retention")?;
-    let is_asked = asked.as_bytes().eq_ignore_ascii_case(b"true");
-    is_asked.then(|| Needed::new("s3:BypassGovernanceRetention", objects))
+fn encoded_key(key: &str) -> String {
+    encoded(key).replace("%2F", "/")
 }
 
-/// Returns the permission to read the object that a request copies.
-fn copied(parts: &Parts) -> Option<Needed> {
-    let source = String::from_utf8_lossy(parts.headers.get(COPY_SOURCE)?.as_bytes());
-    let (source, action) = match source.split_once("?versionId=") {
-        Some((source, _)) => (source, "s3:GetObjectVersion"),
-        None => (&*source, "s3:GetObject"),
-    };
-    let source = percent_decode_str(source).decode_utf8_lossy();
-    Some(Needed::new(action, format!("arn:aws:s3:::{source}")))
-}
-
-/// The address of a request to S3.
+/// The bucket, the key and the query of a request to S3.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Address {
     /// The bucket. Empty for the list of all buckets.
     pub(crate) bucket: String,
     /// The object's key, decoded. Empty for a request about the bucket.
     pub(crate) key: String,
-    /// The path with the bucket in front, and the query without a signature. Both are as they were
-    /// sent.
-    pub(crate) path: String,
+    /// The path as it was sent, with the bucket in front. Signatures of version 2 cover it.
+    pub(crate) sent_path: String,
+    /// The decoded parameters, without those of a signature.
+    pub(super) parameters: Vec<(String, Option<String>)>,
 }
 
 impl Address {
-    /// Returns the address of a request. `domains` are the names of this cluster: the part of a host
+    /// Parses the URL of a request. `domains` are the names of this cluster: the part of a host
     /// before one of them is a bucket.
     ///
     /// # Errors
-    /// The server could read another bucket or another key in the path.
+    /// The server could read another bucket, key or parameter.
     pub(crate) fn of(parts: &Parts, host: &str, domains: &[&str]) -> Result<Self, ApiError> {
         let sent = parts.uri.path();
-        let path = match bucket_in_host(host, domains) {
-            Some(bucket) => format!("/{bucket}{sent}"),
+        let sent_path = match bucket_in_host(host, domains) {
+            Some(bucket) => format!("/{}{sent}", encoded(bucket)),
             None => sent.to_owned(),
         };
-        let rest = path.strip_prefix('/').unwrap_or(&path);
+        let rest = sent_path.strip_prefix('/').unwrap_or(&sent_path);
         let (bucket, key) = rest.split_once('/').unwrap_or((rest, ""));
-        let decoded = |text: &str| percent_decode_str(text).decode_utf8_lossy().into_owned();
-        let (bucket, key) = (decoded(bucket), decoded(key));
-        check(&path, &bucket, &key)?;
-        let query = parts.uri.query().unwrap_or_default();
-        let is_own = |pair: &&str| {
-            let name = pair.split('=').next().unwrap_or_default();
-            !pair.is_empty() && !SIGNATURE.contains(&name)
-        };
-        let query: Vec<&str> = query.split('&').filter(is_own).collect();
-        let path = match query.is_empty() {
-            true => path,
-            false => format!("{path}?{}", query.join("&")),
-        };
-        Ok(Self { bucket, key, path })
-    }
-
-    /// Returns the parameters of the query. Their names are decoded.
-    fn parameters(&self) -> Vec<(String, &str)> {
-        let query = self.path.split_once('?').map_or("", |(_, query)| query);
-        let pairs = query.split('&');
-        let pairs = pairs.map(|pair| pair.split_once('=').unwrap_or((pair, "")));
-        pairs
-            .map(|(name, value)| (percent_decode_str(name).decode_utf8_lossy().into(), value))
-            .collect()
-    }
-
-    /// Whether the body of the request lists objects to delete.
-    pub(crate) fn has_deletions(&self, method: &Method) -> bool {
-        let is_deletion = |(name, _): &(String, &str)| name == "delete";
-        *method == Method::POST && self.key.is_empty() && self.parameters().iter().any(is_deletion)
-    }
-
-    /// Returns the permission that a list of objects to delete needs if it names versions.
-    pub(crate) fn needed_by(&self, list: &[u8]) -> Option<Needed> {
-        let has_versions = String::from_utf8_lossy(list).contains("VersionId");
-        let objects = format!("arn:aws:s3:::{}/*", self.bucket);
-        has_versions.then(|| Needed::new("s3:DeleteObjectVersion", objects))
-    }
-
-    /// Returns the permissions that the head of the request needs.
-    pub(crate) fn needed(&self, parts: &Parts) -> Vec<Needed> {
-        let Self { bucket, key, .. } = self;
-        let of_bucket = format!("arn:aws:s3:::{bucket}");
-        if bucket.is_empty() {
-            return vec![Needed::new("s3:ListAllMyBuckets", "*")];
+        let (bucket, key) = (decoded(bucket)?, decoded(key)?);
+        if !rest.is_empty() {
+            validate(&bucket, &key)?;
         }
-        let parameters = self.parameters();
-        let has = |name: &str| parameters.iter().any(|(known, _)| known == name);
-        let method = &parts.method;
-        if key.is_empty() {
-            // The keys to delete are in the body.
-            if *method == Method::POST {
-                let action = if has("delete") {
-                    "s3:DeleteObject"
-                } else {
-                    "s3:PutObject"
-                };
-                let objects = format!("{of_bucket}/*");
-                let delete = Needed::new(action, objects.clone());
-                return std::iter::once(delete)
-                    .chain(bypass(parts, &objects))
-                    .collect();
+        let mut parameters = query_pairs(parts.uri.query().unwrap_or_default())?;
+        parameters.retain(|(name, _)| !SIGNATURE.contains(&name.as_str()));
+        Ok(Self {
+            bucket,
+            key,
+            sent_path,
+            parameters,
+        })
+    }
+
+    /// Returns the value of a parameter. It is empty if the parameter has none.
+    pub(crate) fn parameter(&self, name: &str) -> Option<&str> {
+        let (_, value) = self.parameters.iter().find(|(known, _)| known == name)?;
+        Some(value.as_deref().unwrap_or_default())
+    }
+
+    /// Rewrites a head to its canonical form. This follows the check of the signature, and precedes
+    /// the authorization.
+    pub(crate) fn canonicalize(&mut self, parts: &mut Parts) -> Result<(), ApiError> {
+        let headers = &mut parts.headers;
+        let repeated = |name: &str| invalid_argument(format!("{name} has more than one value."));
+        for name in headers.keys().filter(|name| is_significant(name.as_str())) {
+            if headers.get_all(name).iter().nth(1).is_some() {
+                return Err(repeated(name.as_str()));
             }
-            let usual = ("", "ListBucket", "CreateBucket", "DeleteBucket");
-            let actions = actions(&OF_BUCKETS, method, has, usual).into_iter();
-            let needed = actions.map(|action| {
-                let mut needed = Needed::new(action, of_bucket.clone());
-                for (parameter, condition) in
-                    [("prefix", "s3:prefix"), ("delimiter", "s3:delimiter")]
-                {
-                    let value = parameters.iter().find(|(name, _)| *name == parameter);
-                    let value =
-                        value.map(|(_, value)| percent_decode_str(value).decode_utf8_lossy());
-                    needed
-                        .context
-                        .extend(value.map(|value| (condition, value.into_owned())));
-                }
-                needed
-            });
-            return needed.collect();
         }
-        let usual = ("", "GetObject", "PutObject", "DeleteObject");
-        let known: &[Subresource] = match *method {
-            Method::POST => &OF_POSTS,
-            _ => &OF_OBJECTS,
-        };
-        let object = format!("{of_bucket}/{key}");
-        let actions = actions(known, method, has, usual).into_iter();
-        let mut all: Vec<Needed> = actions
-            .map(|action| Needed::new(action, object.clone()))
-            .collect();
-        if all.iter().any(|one| one.action == "s3:PutObject") {
-            let mut headers = OF_HEADERS.to_vec();
-            headers.retain(|(header, _)| parts.headers.contains_key(*header));
-            let actions = headers.iter().map(|(_, action)| *action);
-            all.extend(actions.map(|action| Needed::new(action, object.clone())));
+        // SDKs move headers into the query of a presigned URL. Some servers read them there.
+        let is_header = |pair: &mut (String, _)| is_significant(&pair.0.to_ascii_lowercase());
+        for (name, value) in self.parameters.extract_if(.., is_header) {
+            let invalid = || invalid_argument("A parameter is not a valid header.");
+            let value = HeaderValue::try_from(value.unwrap_or_default()).map_err(|_| invalid())?;
+            match headers.entry(HeaderName::try_from(&name).map_err(|_| invalid())?) {
+                Entry::Vacant(entry) => drop(entry.insert(value)),
+                Entry::Occupied(entry) if *entry.get() == value => {}
+                Entry::Occupied(_) => return Err(repeated(&name)),
+            }
         }
-        all.extend(bypass(parts, &object));
-        all.extend(copied(parts));
-        all
+        let invalid = || ApiError::validation("The URL of the request is invalid.");
+        if let Some(source) = Object::copied(headers)? {
+            let source = HeaderValue::try_from(source.path(None)).map_err(|_| invalid())?;
+            headers.insert(COPY_SOURCE, source);
+        }
+        let mut url = format!("/{}", self.bucket);
+        if !self.key.is_empty() {
+            url.extend(["/", &encoded_key(&self.key)]);
+        }
+        for (index, (name, value)) in self.parameters.iter().enumerate() {
+            url.extend([if index == 0 { "?" } else { "&" }, &encoded(name)]);
+            if let Some(value) = value {
+                url.extend(["=", &encoded(value)]);
+            }
+        }
+        parts.uri = url.parse().map_err(|_| invalid())?;
+        Ok(())
     }
 }
 
-/// Refuses a path in which the server could read another bucket or key than this module. Servers
-/// decode a path before they split it. Clients of HTTP resolve `.` and `..` between slashes, also if
-/// they are escaped, and take a backslash for a slash. A host may have a part of the path, too.
-fn check(path: &str, bucket: &str, key: &str) -> Result<(), ApiError> {
+/// Rejects a bucket or a key that a server could read as another one. HTTP clients resolve `.` and
+/// `..` between slashes, also if they are escaped.
+pub(super) fn validate(bucket: &str, key: &str) -> Result<(), ApiError> {
     let is_resolved = |part: &str| matches!(part, "." | "..");
-    if is_resolved(bucket) || key.split('/').any(is_resolved) {
+    if is_resolved(bucket) || resource::name("Bucket", bucket).is_err() {
+        let code = ErrorCode::new("InvalidBucketName", 400);
+        return Err(ApiError::new(code, "The specified bucket is not valid."));
+    }
+    if key.len() > KEY_MAX_BYTES {
+        let code = ErrorCode::new("KeyTooLongError", 400);
+        return Err(ApiError::new(code, "Your key is too long"));
+    }
+    if key.split('/').any(is_resolved) {
         let text = "A key with '.' or '..' between slashes cannot be passed on.";
         return Err(ApiError::validation(text));
     }
-    let is_nameless = bucket.is_empty() && !key.is_empty();
-    if is_nameless || bucket.contains('/') || path.contains(['\\', '?', '#']) {
-        let text = "The path of the request does not begin with a valid name of a bucket.";
-        return Err(ApiError::validation(text));
-    }
     Ok(())
-}
-
-/// Returns the actions of a request about one kind of resource: one for each subresource, since the
-/// server chooses among several. `usual` has the actions without a subresource.
-fn actions(
-    subresources: &[Subresource],
-    method: &Method,
-    has: impl Fn(&str) -> bool,
-    usual: Subresource,
-) -> Vec<String> {
-    let action = |(_, read, write, delete): Subresource| match *method {
-        Method::GET | Method::HEAD => read,
-        Method::DELETE => delete,
-        _ => write,
-    };
-    let is_used = |one: &Subresource| {
-        let is_known = *method != Method::HEAD || one.0 == "versionId";
-        has(one.0) && is_known && !action(*one).is_empty()
-    };
-    let mut found = subresources.to_vec();
-    found.retain(is_used);
-    // The version of an object says which one a subresource is of.
-    let is_of_version = found.len() > 1 && has("versionId");
-    if is_of_version {
-        found.retain(|(name, ..)| *name != "versionId");
-    }
-    if found.is_empty() {
-        found.push(usual);
-    }
-    let actions = found.into_iter().map(action);
-    // Some subresources of versions have actions of their own.
-    let actions = actions.map(|action| match is_of_version {
-        true if OF_VERSIONS.iter().any(|of| action.ends_with(of)) => {
-            action.replacen("Object", "ObjectVersion", 1)
-        }
-        _ => action.to_owned(),
-    });
-    actions.map(|action| format!("s3:{action}")).collect()
 }
 
 /// Returns the bucket in a host such as `bucket.s3.us-east-1.example.com` or `bucket.localhost`.

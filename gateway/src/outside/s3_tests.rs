@@ -3,6 +3,7 @@
 use http::Request;
 
 use super::*;
+use crate::outside::xml::Element;
 
 fn address(method: &str, path: &str, host: &str) -> (Parts, Address) {
     let request = Request::builder().method(method).uri(path).body(());
@@ -22,6 +23,8 @@ fn paths_that_a_server_may_read_otherwise_are_refused() {
         "/b/%2e%2E/other/k",
         "/b/a%2F..%2F..%2Fother",
         "/b/.",
+        "/b/%ff",
+        "/b?prefix=a&pr%65fix=b",
         "/%2E./b",
     ] {
         let (parts, ()) = Request::get(path).body(()).unwrap().into_parts();
@@ -47,7 +50,7 @@ fn bucket_is_in_the_host_or_in_the_path() {
         ("[::1]:9100", "/b", "b", "", "/b"),
         ("localhost:9100", "/", "", "", "/"),
         ("b.localhost:9100", "/k", "b", "k", "/b/k"),
-        ("b.c.s3.hearth.example", "/", "b.c", "", "/b.c/"),
+        ("b.c.s3.hearth.example", "/", "b.c", "", "/b.c"),
         ("s3.hearth.example", "/b/k", "b", "k", "/b/k"),
         (
             "b.s3.eu-west-1.amazonaws.com",
@@ -56,15 +59,19 @@ fn bucket_is_in_the_host_or_in_the_path() {
             "k",
             "/b/k?uploads=",
         ),
+        (
+            "h",
+            "/%62?p%6flicy&prefix=a+b;c",
+            "b",
+            "",
+            "/b?policy&prefix=a%2Bb%3Bc",
+        ),
         ("gateway.internal", "/b//k", "b", "/k", "/b//k"),
     ] {
-        let (_, address) = address("GET", path, host);
-        let expected = Address {
-            bucket: bucket.to_owned(),
-            key: key.to_owned(),
-            path: passed.to_owned(),
-        };
-        assert_eq!(address, expected, "{host} {path}");
+        let (mut parts, mut address) = address("GET", path, host);
+        address.canonicalize(&mut parts).unwrap();
+        let found = (&*address.bucket, &*address.key, &*parts.uri.to_string());
+        assert_eq!(found, (bucket, key, passed), "{host} {path}");
     }
 }
 
@@ -87,7 +94,6 @@ fn action_follows_from_method_and_subresource() {
             "DeleteBucketPolicy",
             "arn:aws:s3:::b",
         ),
-        ("POST", "/b?delete", "DeleteObject", "arn:aws:s3:::b/*"),
         ("GET", "/b/k", "GetObject", "arn:aws:s3:::b/k"),
         (
             "GET",
@@ -110,7 +116,7 @@ fn action_follows_from_method_and_subresource() {
         ),
     ] {
         let (parts, address) = address(method, path, "localhost");
-        let needed = address.needed(&parts);
+        let needed = address.needed(&parts).unwrap();
         assert_eq!(needed[0].action, format!("s3:{action}"), "{method} {path}");
         assert_eq!(needed[0].resource, resource, "{method} {path}");
     }
@@ -160,7 +166,7 @@ fn subresources_have_actions_of_their_own() {
         ("DELETE", "/b?cors", "PutBucketCORS", "arn:aws:s3:::b"),
     ] {
         let (parts, address) = address(method, path, "localhost");
-        let needed = address.needed(&parts);
+        let needed = address.needed(&parts).unwrap();
         assert_eq!(needed[0].action, format!("s3:{action}"), "{method} {path}");
         assert_eq!(needed[0].resource, resource, "{method} {path}");
     }
@@ -170,7 +176,7 @@ fn subresources_have_actions_of_their_own() {
 #[test]
 fn no_subresource_hides_another_one() {
     let (parts, address) = address("PUT", "/b?versioning&policy", "localhost");
-    let needed = address.needed(&parts);
+    let needed = address.needed(&parts).unwrap();
     let actions: Vec<_> = needed.iter().map(|one| one.action.as_str()).collect();
     assert_eq!(actions, ["s3:PutBucketPolicy", "s3:PutBucketVersioning"]);
 }
@@ -181,7 +187,7 @@ fn copying_needs_the_permission_to_read_the_source() {
         ("b/k", "b/k", "GetObject", "b/k"),
         (
             "/b/a%20k?versionId=1+2",
-            "b/a%20k?versionId=1+2",
+            "b/a%20k?versionId=1%2B2",
             "GetObjectVersion",
             "b/a k",
         ),
@@ -195,27 +201,70 @@ fn copying_needs_the_permission_to_read_the_source() {
         ("b/http://k", "b/http%3A//k", "GetObject", "b/http://k"),
         ("b/ü", "b/%C3%BC", "GetObject", "b/ü"),
     ] {
-        let (mut parts, address) = address("PUT", "/b/new", "localhost");
+        let (mut parts, mut address) = address("PUT", "/b/new", "localhost");
         let value = HeaderValue::from_bytes(source.as_bytes()).unwrap();
         parts.headers.insert(COPY_SOURCE, value);
-        settle_source(&mut parts.headers);
+        address.canonicalize(&mut parts).unwrap();
         assert_eq!(parts.headers[COPY_SOURCE], settled);
-        let wanted = Needed::new(format!("s3:{action}"), format!("arn:aws:s3:::{object}"));
-        assert_eq!(address.needed(&parts)[1], wanted);
+        let needed = &address.needed(&parts).unwrap()[1];
+        assert_eq!(needed.action, format!("s3:{action}"));
+        assert_eq!(needed.resource, format!("arn:aws:s3:::{object}"));
     }
 }
 
 #[test]
-fn a_writer_needs_permissions_for_locks_and_for_versions() {
-    let (mut parts, lock) = address("PUT", "/b/k", "localhost");
-    let mode = HeaderValue::from_static("COMPLIANCE");
-    parts.headers.insert("x-amz-object-lock-mode", mode);
-    assert_eq!(lock.needed(&parts)[1].action, "s3:PutObjectRetention");
+fn an_ambiguous_copy_source_is_rejected() {
+    for sources in [
+        &["//b/hide/it"][..],
+        &["/%2Fb/hide/it"],
+        &["b/open/../hide/it"],
+        &["arn:aws:s3:r:1:accesspoint/a/object/k"],
+        &["b"],
+        &["b/open", "b/hide/it"],
+    ] {
+        let (mut parts, mut address) = address("PUT", "/b/new", "localhost");
+        for source in sources {
+            parts.headers.append(COPY_SOURCE, source.parse().unwrap());
+        }
+        assert!(address.canonicalize(&mut parts).is_err(), "{sources:?}");
+    }
+}
 
+#[test]
+fn a_header_in_the_query_needs_its_permission() {
+    let path = "/b/k?X-Amz-Copy-Source=c%2Fk&x-amz-object-lock-mode=COMPLIANCE";
+    let (mut parts, mut address) = address("PUT", path, "localhost");
+    address.canonicalize(&mut parts).unwrap();
+    let needed = address.needed(&parts).unwrap();
+    let actions: Vec<_> = needed.iter().map(|one| one.action.as_str()).collect();
+    assert_eq!(
+        actions,
+        ["s3:PutObject", "s3:PutObjectRetention", "s3:GetObject"]
+    );
+    assert_eq!(parts.uri, "/b/k");
+}
+
+#[test]
+fn unknown_operations_are_rejected() {
+    for (method, path) in [
+        ("POST", "/b"),
+        ("GET", "/b?session"),
+        ("DELETE", "/b?metadataTable"),
+        ("PUT", "/b/k?renameObject"),
+        ("PUT", "/"),
+        ("PATCH", "/b/k"),
+    ] {
+        let (parts, address) = address(method, path, "localhost");
+        assert!(address.needed(&parts).is_err(), "{method} {path}");
+    }
+}
+
+#[test]
+fn each_deleted_object_needs_its_own_permission() {
     let (parts, list) = address("POST", "/b?d%65lete", "localhost");
-    assert!(list.has_deletions(&parts.method) && !lock.has_deletions(&parts.method));
-    let needed = list.needed_by(b"<Object><Key>k</Key><VersionId>1</VersionId></Object>");
-    let wanted = Needed::new("s3:DeleteObjectVersion", "arn:aws:s3:::b/*");
-    assert_eq!(needed, Some(wanted));
-    assert_eq!(list.needed_by(b"<Object><Key>k</Key></Object>"), None);
+    assert_eq!(list.document(&parts.method), Some(Document::Deletions));
+    let entry = Element::parse(b"<Object><Key>k</Key><VersionId>1</VersionId></Object>").unwrap();
+    let needed = &list.needed_to_delete(&parts.headers, &entry).unwrap()[0];
+    assert_eq!(needed.action, "s3:DeleteObjectVersion");
+    assert_eq!(needed.resource, "arn:aws:s3:::b/k");
 }

@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use crate::ThrottleReason;
 use bytes::Bytes;
-use hearth_aws_client::{ObjectName, ServiceError};
-use hearth_aws_protocol::{ApiError, codes as shared};
+use hearth_aws_client::{ObjectName, Service, ServiceError};
+use hearth_aws_protocol::ApiError;
 use hearth_core::function::CodeRef;
 use hearth_core::limits::{UNZIPPED_MAX_BYTES, ZIPPED_MAX_BYTES};
 use http::Request;
@@ -151,34 +151,34 @@ fn count(cx: &Context, bytes: u64) -> Result<(), ApiError> {
     })
 }
 
-/// Checks that the caller may read the object, which is read with the operator's key. The caller's
-/// policies decide first. Then the caller asks S3 for the head of the object, which only the
-/// account that owns the buckets can do.
+/// Checks that the caller may read the object, which is read with the operator's key: the caller asks
+/// S3 for the head of the object.
 async fn check(cx: &Context, object: ObjectName<'_>) -> Result<(), ApiError> {
-    let action = match object.version {
-        Some(_) => "s3:GetObjectVersion",
-        None => "s3:GetObject",
-    };
-    let resource = format!("arn:aws:s3:::{}/{}", object.bucket, object.key);
-    let checked = cx.permissions.check(action, &resource);
-    checked.map_err(|error| match error.code() {
-        shared::ACCESS_DENIED => denied(object, "AccessDenied", "Access Denied"),
-        _ => error,
-    })?;
+    if !lambda(cx).events.services.has(Service::S3) {
+        let service = Service::S3;
+        return Err(refusal(ServiceError::NotConfigured { service }, object));
+    }
     let encoded = |text: &str| utf8_percent_encode(text, NON_ALPHANUMERIC).to_string();
     let key: Vec<String> = object.key.split('/').map(encoded).collect();
     let version = object.version.map(encoded);
     let version = version.map_or_else(String::new, |version| format!("?versionId={version}"));
-    let head = Request::head(format!("/{}/{}{version}", object.bucket, key.join("/")));
-    let Ok(head) = head.body(Bytes::new()) else {
-        return Ok(());
+    let bucket = encoded(object.bucket);
+    let head = Request::head(format!("/{bucket}/{}{version}", key.join("/")));
+    let no_key = || {
+        let (bucket, key) = (object.bucket.to_owned(), object.key.to_owned());
+        refusal(ServiceError::BadKey { bucket, key }, object)
     };
+    let head = head.body(Bytes::new()).map_err(|_| no_key())?;
     match cx.platform.send(cx, "s3", head).await {
+        // The request for the object itself has the text of the server's errors.
+        Ok(_) => Ok(()),
         Err(failure) if failure.status == 403 => {
             Err(denied(object, "AccessDenied", "Access Denied"))
         }
-        // The request for the object itself has the text of any other error.
-        Ok(_) | Err(_) => Ok(()),
+        Err(failure) if failure.is_passing() => Err(ApiError::service_unavailable(
+            "Code cannot be read from S3. Try again.",
+        )),
+        Err(_) => Err(no_key()),
     }
 }
 

@@ -8,7 +8,6 @@ use hearth_aws_protocol::ApiError;
 use hearth_core::attached::NO_FUNCTION;
 use hearth_core::events::FunctionKey;
 use hearth_core::events::retry::AttemptEnd;
-use hearth_core::mapping::stream::stream_arn;
 use hearth_core::name::FunctionRef;
 use hearth_kit::Context;
 use hearth_routing::Found;
@@ -80,11 +79,6 @@ pub(super) async fn check_stream(
         return Ok(());
     };
     let role = &found.version.role;
-    let service = source_arn.split(':').nth(2).unwrap_or_default();
-    let action = format!("{service}:GetRecords");
-    if !roles::may_role(cx, function, role, &action, stream_arn(source_arn)) {
-        return Err(inaccessible(source_arn));
-    }
     let key = FunctionKey {
         account: function.account.clone(),
         function: function.name.clone(),

@@ -9,6 +9,7 @@ mod server;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use hearth_aws_protocol::ApiError;
 use hearth_core::events::document::{BUS_SOURCE, DeadLetter, bus_detail_type};
 use hearth_core::events::retry::Condition;
 use hearth_core::ids::UnixMs;
@@ -18,7 +19,10 @@ use hearth_node::config::{HumanDuration, Secret};
 use hearth_node::random::SeededRandom;
 
 use self::server::{KEY_ID, NOW_MS, SECRET, Server};
-use crate::{BusEvent, EndpointOptions, Sender, Service, ServiceError, Services, ServicesOptions};
+use crate::{
+    BusEvent, EndpointOptions, Own, OwnCaller, Sender, Service, ServiceError, Services,
+    ServicesOptions,
+};
 
 const QUEUE: &str = "arn:aws:sqs:eu-west-1:123456789012:ended";
 const TOPIC: &str = "arn:aws:sns:eu-west-1:123456789012:ended";
@@ -70,7 +74,42 @@ fn seams() -> Seams {
 }
 
 fn services_with(options: &ServicesOptions) -> Services {
-    Services::new(options, "eu-west-1", SENDER.account, &seams()).unwrap()
+    let services = Services::new(options, "eu-west-1", SENDER.account, &seams()).unwrap();
+    services.set_own(Arc::new(Gateway));
+    services
+}
+
+/// A gateway without services, whose roles may do everything.
+#[derive(Debug)]
+struct Gateway;
+
+#[async_trait::async_trait]
+impl Own for Gateway {
+    fn has(&self, _: &str) -> bool {
+        false
+    }
+
+    async fn authorize(&self, _: &OwnCaller, _: &str, _: &str) -> Result<(), ApiError> {
+        Ok(())
+    }
+
+    async fn answer(&self, _: &OwnCaller, _: http::Request<Bytes>) -> http::Response<Bytes> {
+        unreachable!("it has no service")
+    }
+}
+
+#[tokio::test]
+async fn nothing_is_sent_without_a_gateway_that_authorizes_it() {
+    let mut options = ServicesOptions::default();
+    options.s3.url = "http://127.0.0.1:1".to_owned();
+    let services = Services::new(&options, "eu-west-1", SENDER.account, &seams()).unwrap();
+    let error = services
+        .put_object(&SENDER, BUCKET, "k", Bytes::new())
+        .await;
+    assert!(matches!(
+        error,
+        Err(ServiceError::Refused { status: 503, .. })
+    ));
 }
 
 fn services(server: &Server) -> Services {

@@ -65,6 +65,9 @@ enum NotifyError {
     /// endless loop.
     #[error("it is a part of the recursive loop that was stopped")]
     Loop,
+    /// The role of the event's function may not invoke the destination.
+    #[error("{0}")]
+    Denied(String),
     #[error(transparent)]
     Service(#[from] ServiceError),
     #[error("{0}")]
@@ -256,7 +259,7 @@ async fn send(
             };
             services.put_event(sender, arn, event).await?;
         }
-        Some("lambda") => to_function(events, ending, arn, record).await?,
+        Some("lambda") => to_function(events, sender, ending, arn, record).await?,
         _ => return Err(NotifyError::Unknown),
     }
     Ok(())
@@ -276,6 +279,7 @@ fn chain(ending: &Ending<'_>) -> String {
 /// same chain of requests.
 async fn to_function(
     events: &Events,
+    sender: &Sender<'_>,
     ending: &Ending<'_>,
     arn: &str,
     record: String,
@@ -288,6 +292,11 @@ async fn to_function(
     if function.account != scope.account {
         return Err(NotifyError::Foreign);
     }
+    let services = &events.services;
+    let allowed = services
+        .authorize(sender, "lambda:InvokeFunction", arn)
+        .await;
+    allowed.map_err(|error| NotifyError::Denied(error.message().to_owned()))?;
     let record_of = events.functions.lookups.find_for_event(&function).await?;
     let target = record_of.find(
         function.qualifier.as_ref(),

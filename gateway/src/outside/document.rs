@@ -1,0 +1,225 @@
+//! The parser of JSON request bodies. It rejects documents that two parsers could read differently,
+//! and it limits their size. `serde_json::Value` would accept duplicate keys, and takes about 700
+//! bytes for each object.
+
+use std::cell::Cell;
+use std::fmt;
+
+use hearth_aws_protocol::ApiError;
+use serde::de::{DeserializeSeed, Error, MapAccess, SeqAccess, Visitor};
+use serde::{Deserializer, Serialize, Serializer};
+use serde_json::Number;
+
+/// The most values in a document. A DynamoDB attribute is two values. serde_json limits the depth
+/// to 128.
+const VALUES_MAX: usize = 1 << 18;
+/// The most memory for one value without its text.
+const VALUE_BYTES: usize = 96;
+
+/// A JSON value.
+#[derive(Debug, PartialEq)]
+pub(super) enum Json {
+    Null,
+    Bool(bool),
+    Number(Number),
+    Text(Box<str>),
+    List(Box<[Json]>),
+    /// The members, sorted by their unique names.
+    Object(Box<[(Box<str>, Json)]>),
+}
+
+/// Returns the most memory that the parsed and the rewritten form of a body take, in bytes.
+pub(super) fn memory_for(body_bytes: usize) -> usize {
+    2 * body_bytes + VALUE_BYTES * VALUES_MAX.min(body_bytes / 2)
+}
+
+impl Json {
+    /// Parses a body, which must be an object.
+    pub(super) fn parse(body: &[u8]) -> Result<Self, ApiError> {
+        let mut input = serde_json::Deserializer::from_slice(body);
+        let parsed = Parser(&Cell::new(VALUES_MAX)).deserialize(&mut input);
+        let parsed = parsed.and_then(|parsed| input.end().map(|()| parsed));
+        match parsed.map_err(|error| ApiError::serialization(error.to_string()))? {
+            object @ Self::Object(_) => Ok(object),
+            _ => Err(ApiError::serialization("The body must be a JSON object.")),
+        }
+    }
+
+    /// Builds an object. `None` if two members have the same name.
+    pub(super) fn object(mut members: Vec<(Box<str>, Self)>) -> Option<Self> {
+        members.sort_unstable_by(|a, b| a.0.cmp(&b.0));
+        let is_unique = members.windows(2).all(|pair| pair[0].0 != pair[1].0);
+        is_unique.then(|| Self::Object(members.into()))
+    }
+
+    /// Returns the members of an object. Other values have none.
+    pub(super) fn members(&self) -> &[(Box<str>, Self)] {
+        match self {
+            Self::Object(members) => members,
+            _ => &[],
+        }
+    }
+
+    /// Returns the elements of a list. Other values have none.
+    pub(super) fn elements(&self) -> &[Self] {
+        match self {
+            Self::List(elements) => elements,
+            _ => &[],
+        }
+    }
+
+    /// Returns a member. As in AWS's protocols, a missing member is the same as `null`.
+    pub(super) fn get(&self, name: &str) -> &Self {
+        let members = self.members();
+        let found = members.binary_search_by(|(known, _)| (**known).cmp(name));
+        found.map_or(&Self::Null, |index| &members[index].1)
+    }
+
+    pub(super) fn has(&self, name: &str) -> bool {
+        !matches!(self.get(name), Self::Null)
+    }
+
+    pub(super) fn as_str(&self) -> Option<&str> {
+        match self {
+            Self::Text(text) => Some(text),
+            _ => None,
+        }
+    }
+
+    /// Returns a member that is a string.
+    pub(super) fn text(&self, name: &str) -> Option<&str> {
+        self.get(name).as_str()
+    }
+
+    /// Returns a member that must be a string.
+    pub(super) fn required(&self, name: &str) -> Result<&str, ApiError> {
+        self.text(name).ok_or_else(|| invalid(name))
+    }
+
+    /// Returns a member that must be a string if it is present.
+    pub(super) fn optional(&self, name: &str) -> Result<Option<&str>, ApiError> {
+        self.has(name).then(|| self.required(name)).transpose()
+    }
+
+    /// Replaces the value of an existing member.
+    pub(super) fn replace(&mut self, name: &str, text: &str) {
+        if let Self::Object(members) = self
+            && let Some(member) = members.iter_mut().find(|(known, _)| **known == *name)
+        {
+            member.1 = Self::Text(text.into());
+        }
+    }
+}
+
+/// Returns the error for a member that is missing or malformed.
+pub(super) fn invalid(member: &str) -> ApiError {
+    ApiError::validation(format!("The parameter '{member}' is missing or invalid."))
+}
+
+impl Serialize for Json {
+    fn serialize<S: Serializer>(&self, out: S) -> Result<S::Ok, S::Error> {
+        match self {
+            Self::Null => out.serialize_unit(),
+            Self::Bool(value) => out.serialize_bool(*value),
+            Self::Number(number) => number.serialize(out),
+            Self::Text(text) => out.serialize_str(text),
+            Self::List(elements) => out.collect_seq(elements),
+            Self::Object(members) => out.collect_map(members.iter().map(|(k, v)| (k, v))),
+        }
+    }
+}
+
+/// The parser of one value, with the number of values that the document may still have.
+#[derive(Clone, Copy)]
+struct Parser<'a>(&'a Cell<usize>);
+
+impl<'de> DeserializeSeed<'de> for Parser<'_> {
+    type Value = Json;
+
+    fn deserialize<D: Deserializer<'de>>(self, input: D) -> Result<Json, D::Error> {
+        let Some(left) = self.0.get().checked_sub(1) else {
+            let text = format!("The request has more than {VALUES_MAX} values");
+            return Err(Error::custom(text));
+        };
+        self.0.set(left);
+        input.deserialize_any(self)
+    }
+}
+
+impl<'de> Visitor<'de> for Parser<'_> {
+    type Value = Json;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a JSON value")
+    }
+
+    fn visit_unit<E>(self) -> Result<Json, E> {
+        Ok(Json::Null)
+    }
+
+    fn visit_bool<E>(self, value: bool) -> Result<Json, E> {
+        Ok(Json::Bool(value))
+    }
+
+    fn visit_i64<E>(self, value: i64) -> Result<Json, E> {
+        Ok(Json::Number(value.into()))
+    }
+
+    fn visit_u64<E>(self, value: u64) -> Result<Json, E> {
+        Ok(Json::Number(value.into()))
+    }
+
+    fn visit_f64<E>(self, value: f64) -> Result<Json, E> {
+        Ok(Number::from_f64(value).map_or(Json::Null, Json::Number))
+    }
+
+    fn visit_str<E>(self, value: &str) -> Result<Json, E> {
+        Ok(Json::Text(value.into()))
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut input: A) -> Result<Json, A::Error> {
+        let mut elements = Vec::with_capacity(1);
+        while let Some(element) = input.next_element_seed(self)? {
+            elements.push(element);
+        }
+        Ok(Json::List(elements.into()))
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut input: A) -> Result<Json, A::Error> {
+        let mut members = Vec::with_capacity(1);
+        while let Some(name) = input.next_key()? {
+            members.push((name, input.next_value_seed(self)?));
+        }
+        Json::object(members).ok_or_else(|| Error::custom("An object has a duplicate key"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ambiguous_and_oversized_documents_are_rejected() {
+        let many = format!(r#"{{"a":[{}0]}}"#, "0,".repeat(VALUES_MAX));
+        let deep = format!(r#"{{"a":{}}}"#, "[".repeat(100_000));
+        for body in [
+            &br#"{"TableName":"a","TableName":"b"}"#[..],
+            br#"{"TableName":"a","T\u0061bleName":"b"}"#,
+            br#"{"Key":{"id":1,"id":2}}"#,
+            b"{\"TableName\":\"a\",\"x\":\"\xff\"}",
+            br#"{"TableName":"a"} {}"#,
+            br#"["a"]"#,
+            many.as_bytes(),
+            deep.as_bytes(),
+        ] {
+            assert!(Json::parse(body).is_err());
+        }
+    }
+
+    #[test]
+    fn a_document_is_written_as_it_was_read() {
+        let text = r#"{"a":[1,-2,1700000000.123,null,true],"b":{"c":"\n"}}"#;
+        let parsed = Json::parse(text.as_bytes()).unwrap();
+        assert_eq!(serde_json::to_string(&parsed).unwrap(), text);
+    }
+}

@@ -1,0 +1,427 @@
+//! The permissions for requests to DynamoDB and DynamoDB Streams, with their condition keys. Sources:
+//! <https://docs.aws.amazon.com/service-authorization/latest/reference/list_amazondynamodb.html>,
+//! <https://docs.aws.amazon.com/amazondynamodb/latest/developerguide/transaction-apis-iam.html>
+
+use std::collections::BTreeSet;
+
+use hearth_aws_protocol::ApiError;
+use hearth_kit::Scope;
+
+use super::document::{Json, invalid};
+use super::expression::{self, Token, key_text};
+use super::json::{Call, find};
+use super::lookup::Description;
+use super::resource::{Resource, Target, name};
+use super::{Needed, partiql};
+
+/// The most tables, statements or actions in one request, as on AWS.
+const ENTRIES_MAX: usize = 100;
+/// The most attributes that policies evaluate. With more, `dynamodb:Attributes` is unknown.
+const ATTRIBUTES_MAX: usize = 1_000;
+
+/// The way in which an operation names its resources.
+#[derive(Clone, Copy)]
+enum Kind {
+    Account,
+    /// `TableName` is the name or the ARN of a table.
+    Table,
+    /// A table, or one of its indexes.
+    Index,
+    /// The member has the ARN of a part of a table, such as a stream.
+    Part(&'static str, &'static str),
+    /// `ResourceArn` is a table or a stream.
+    Tagged,
+    Iterator,
+    Item,
+    Batch,
+    Transaction,
+    /// The member has a list of statements. Without one, the request is a statement.
+    Statements(Option<&'static str>),
+}
+
+/// The operations that the gateway can authorize. Restores, imports, exports and replication use
+/// further resources with the operator's key, so only the account's root may call them.
+const OPERATIONS: [(Kind, &str); 13] = [
+    (
+        Kind::Account,
+        "DescribeEndpoints DescribeLimits ListBackups ListContributorInsights ListGlobalTables
+        ListStreams ListTables",
+    ),
+    (
+        Kind::Table,
+        "CreateBackup CreateTable DeleteTable DescribeContinuousBackups
+        DescribeKinesisStreamingDestination DescribeTable DescribeTableReplicaAutoScaling
+        DescribeTimeToLive DisableKinesisStreamingDestination UpdateContinuousBackups UpdateTable
+        UpdateTableReplicaAutoScaling UpdateTimeToLive",
+    ),
+    (
+        Kind::Index,
+        "DescribeContributorInsights Query Scan SearchVectors UpdateContributorInsights",
+    ),
+    (
+        Kind::Part("StreamArn", "stream"),
+        "DescribeStream GetShardIterator",
+    ),
+    (
+        Kind::Part("BackupArn", "backup"),
+        "DeleteBackup DescribeBackup",
+    ),
+    (
+        Kind::Tagged,
+        "DeleteResourcePolicy GetResourcePolicy ListTagsOfResource TagResource
+        UntagResource",
+    ),
+    (Kind::Iterator, "GetRecords"),
+    (Kind::Item, "DeleteItem GetItem PutItem UpdateItem"),
+    (Kind::Batch, "BatchGetItem BatchWriteItem"),
+    (Kind::Transaction, "TransactGetItems TransactWriteItems"),
+    (Kind::Statements(None), "ExecuteStatement"),
+    (
+        Kind::Statements(Some("Statements")),
+        "BatchExecuteStatement",
+    ),
+    (
+        Kind::Statements(Some("TransactStatements")),
+        "ExecuteTransaction",
+    ),
+];
+
+/// The members whose keys are names of attributes.
+const ATTRIBUTE_MAPS: [&str; 7] = [
+    "AttributeUpdates",
+    "Expected",
+    "Item",
+    "Key",
+    "KeyConditions",
+    "QueryFilter",
+    "ScanFilter",
+];
+const EXPRESSIONS: [&str; 5] = [
+    "ConditionExpression",
+    "FilterExpression",
+    "KeyConditionExpression",
+    "ProjectionExpression",
+    "UpdateExpression",
+];
+
+/// The part of a request that has its partition keys.
+#[derive(Debug)]
+enum Keys<'a> {
+    /// The action has no `dynamodb:LeadingKeys`, or the request is not understood.
+    None,
+    /// Keys or whole items.
+    Items(Vec<&'a Json>),
+    /// The `KeyConditions` of a query.
+    Legacy(&'a Json),
+    Condition(Vec<Token<'a>>),
+}
+
+/// A permission, without the condition keys that depend on the table's key schema.
+#[derive(Debug)]
+pub(super) struct Access<'a> {
+    needed: Needed,
+    index: Option<&'a str>,
+    keys: Keys<'a>,
+}
+
+impl From<Needed> for Access<'_> {
+    fn from(needed: Needed) -> Self {
+        Self {
+            needed,
+            index: None,
+            keys: Keys::None,
+        }
+    }
+}
+
+impl Access<'_> {
+    /// Returns the table whose key schema is needed.
+    pub(super) fn table(&self) -> Option<&Resource> {
+        let table = self.needed.tagged.as_ref();
+        table.filter(|_| !matches!(self.keys, Keys::None))
+    }
+
+    /// Completes the permission.
+    pub(super) fn needed(mut self, table: Option<&Description>) -> Needed {
+        let Some(key) = table.and_then(|table| table.partition_key(self.index)) else {
+            return self.needed;
+        };
+        let text = |value: &Json| key_text(value).map(str::to_owned);
+        let keys: Option<Vec<String>> = match &self.keys {
+            Keys::None => None,
+            Keys::Items(items) => items.iter().map(|item| text(item.get(key))).collect(),
+            Keys::Condition(condition) => expression::leading_keys(condition, key),
+            Keys::Legacy(conditions) => {
+                let condition = conditions.get(key);
+                let values = condition.get("AttributeValueList").elements();
+                let is_equal = condition.text("ComparisonOperator") == Some("EQ");
+                let value = values.first().filter(|_| is_equal && values.len() == 1);
+                value.and_then(text).map(|key| vec![key])
+            }
+        };
+        if self.needed.action == "dynamodb:PartiQLSelect" {
+            let is_scan = keys.is_none().to_string();
+            self.needed.set("dynamodb:fulltablescan", [is_scan]);
+        }
+        if let Some(keys) = keys.filter(|keys| !keys.is_empty()) {
+            self.needed.set("dynamodb:leadingkeys", keys);
+        }
+        self.needed
+    }
+}
+
+/// Returns the permissions for a request. `issued_for` is the stream of its shard iterator.
+pub(super) fn accesses<'a>(
+    scope: Scope<'_>,
+    call: &'a Call,
+    issued_for: Option<&str>,
+) -> Result<Vec<Access<'a>>, ApiError> {
+    let (operation, input) = (&*call.operation, &call.input);
+    let action = format!("dynamodb:{operation}");
+    let part = |named: (&str, &str), kind: &str| match Target::parse(scope, "dynamodb", named)? {
+        (target, found) if found == kind => Ok(target),
+        _ => Err(invalid(named.0)),
+    };
+    let targets = match find(&OPERATIONS, operation)? {
+        Kind::Account => return Ok(vec![Needed::new(action, "*").into()]),
+        Kind::Item => return Ok(vec![item(scope, call, operation, input)?]),
+        Kind::Index => return Ok(vec![search(scope, call)?]),
+        Kind::Batch => return batch(scope, call),
+        Kind::Transaction => return transaction(scope, call),
+        Kind::Statements(None) => return Ok(vec![statement(scope, call, input)?]),
+        Kind::Statements(Some(member)) => {
+            let all = entries(member, input.get(member).elements())?.iter();
+            return all.map(|one| statement(scope, call, one)).collect();
+        }
+        Kind::Table => vec![table(scope, input.required("TableName")?)?],
+        Kind::Part(member, kind) => vec![part((member, input.required(member)?), kind)?],
+        Kind::Iterator => vec![part(("ShardIterator", issued_for.unwrap_or("")), "stream")?],
+        Kind::Tagged => {
+            let named = ("ResourceArn", input.required("ResourceArn")?);
+            let (target, kind) = Target::parse(scope, "dynamodb", named)?;
+            // The embedded server uses the table's tags for every ARN below the table.
+            match (&target.resource, kind) {
+                (Resource::Table(name), "stream") => vec![table(scope, name)?, target],
+                (_, "") => vec![target],
+                _ => return Err(invalid("ResourceArn")),
+            }
+        }
+    };
+    let mut actions = vec![action];
+    if operation == "CreateTable" && !input.get("Tags").elements().is_empty() {
+        actions.push("dynamodb:TagResource".to_owned());
+    }
+    let mut all = Vec::new();
+    for target in targets {
+        for action in &actions {
+            all.push(target.needed(action).with_request_tags(call)?.into());
+        }
+    }
+    Ok(all)
+}
+
+/// Returns the table of a name or an ARN.
+fn table(scope: Scope<'_>, text: &str) -> Result<Target, ApiError> {
+    if !text.starts_with("arn:") {
+        return Ok(Target::named(scope, "dynamodb", name("TableName", text)?));
+    }
+    match Target::parse(scope, "dynamodb", ("TableName", text))? {
+        (table, "") => Ok(table),
+        _ => Err(invalid("TableName")),
+    }
+}
+
+fn table_or_index(scope: Scope<'_>, text: &str, index: Option<&str>) -> Result<Target, ApiError> {
+    let table = table(scope, text)?;
+    Ok(match index {
+        Some(index) => table.part("index", name("IndexName", index)?),
+        None => table,
+    })
+}
+
+fn entries<'a, T>(member: &str, all: &'a [T]) -> Result<&'a [T], ApiError> {
+    let is_valid = (1..=ENTRIES_MAX).contains(&all.len());
+    is_valid.then_some(all).ok_or_else(|| invalid(member))
+}
+
+/// Returns the attributes that a request names. `None` if an expression is not understood.
+fn attributes(request: &Json) -> Option<BTreeSet<&str>> {
+    let maps = ATTRIBUTE_MAPS
+        .iter()
+        .flat_map(|map| request.get(map).members());
+    let mut names: BTreeSet<&str> = maps.map(|(name, _)| &**name).collect();
+    let listed = request.get("AttributesToGet").elements().iter();
+    names.extend(listed.filter_map(Json::as_str));
+    for text in EXPRESSIONS.iter().filter_map(|member| request.text(member)) {
+        expression::add_attributes(&expression::of_expression(text, request)?, &mut names);
+    }
+    Some(names)
+}
+
+/// Returns the value of `dynamodb:Select` for a read without the member `Select`.
+fn select(has_projection: bool, index: Option<&str>) -> &'static str {
+    match (has_projection, index) {
+        (true, _) => "SPECIFIC_ATTRIBUTES",
+        (false, Some(_)) => "ALL_PROJECTED_ATTRIBUTES",
+        (false, None) => "ALL_ATTRIBUTES",
+    }
+}
+
+fn has_projection(request: &Json) -> bool {
+    let expression = request.text("ProjectionExpression").unwrap_or_default();
+    !expression.trim().is_empty() || !request.get("AttributesToGet").elements().is_empty()
+}
+
+/// Returns the value of `dynamodb:ReturnValues`. A failed condition can return the whole item too.
+fn return_values<'a>(request: &Json, requested: Option<&'a str>) -> &'a str {
+    let on_failure = request.text("ReturnValuesOnConditionCheckFailure");
+    match requested {
+        Some(all) if all.starts_with("ALL_") => all,
+        _ if on_failure.is_some_and(|values| values != "NONE") => "ALL_OLD",
+        _ => requested.unwrap_or("NONE"),
+    }
+}
+
+/// Returns a permission with the condition keys that all reads and writes of items have.
+fn of_items(call: &Call, target: &Target, action: &str, names: Option<BTreeSet<&str>>) -> Needed {
+    let mut needed = target.needed(format!("dynamodb:{action}"));
+    if let Some(names) = names.filter(|names| names.len() <= ATTRIBUTES_MAX) {
+        needed.set("dynamodb:attributes", names);
+    }
+    let capacity = call.input.text("ReturnConsumedCapacity").unwrap_or("NONE");
+    needed.set("dynamodb:returnconsumedcapacity", [capacity]);
+    let enclosing = Some(&*call.operation).filter(|name| name.contains("Transact"));
+    needed.set("dynamodb:enclosingoperation", enclosing);
+    needed
+}
+
+/// Returns the permission for one item, alone or in a transaction.
+fn item<'a>(
+    scope: Scope<'_>,
+    call: &Call,
+    action: &str,
+    request: &'a Json,
+) -> Result<Access<'a>, ApiError> {
+    let table = table(scope, request.required("TableName")?)?;
+    let mut needed = of_items(call, &table, action, attributes(request));
+    if action == "GetItem" {
+        needed.set("dynamodb:select", [select(has_projection(request), None)]);
+    } else {
+        let values = return_values(request, request.text("ReturnValues"));
+        needed.set("dynamodb:returnvalues", [values]);
+    }
+    let key = request.get(if action == "PutItem" { "Item" } else { "Key" });
+    Ok(Access {
+        keys: Keys::Items(vec![key]),
+        ..needed.into()
+    })
+}
+
+/// Returns the permission for an operation on a table or an index, such as a query.
+fn search<'a>(scope: Scope<'_>, call: &'a Call) -> Result<Access<'a>, ApiError> {
+    let input = &call.input;
+    let index = input.optional("IndexName")?;
+    let target = table_or_index(scope, input.required("TableName")?, index)?;
+    let mut needed = of_items(call, &target, &call.operation, attributes(input));
+    let implied = select(has_projection(input), index);
+    let requested = input
+        .text("Select")
+        .filter(|one| *one != "SPECIFIC_ATTRIBUTES");
+    needed.set("dynamodb:select", [requested.unwrap_or(implied)]);
+    needed.set("dynamodb:returnvalues", None::<&str>);
+    let keys = match (
+        input.text("KeyConditionExpression"),
+        input.has("KeyConditions"),
+    ) {
+        _ if call.operation != "Query" => Keys::None,
+        (Some(text), false) => {
+            expression::of_expression(text, input).map_or(Keys::None, Keys::Condition)
+        }
+        (None, true) => Keys::Legacy(input.get("KeyConditions")),
+        _ => Keys::None,
+    };
+    Ok(Access {
+        needed,
+        index,
+        keys,
+    })
+}
+
+fn batch<'a>(scope: Scope<'_>, call: &'a Call) -> Result<Vec<Access<'a>>, ApiError> {
+    let mut all = Vec::new();
+    for (name, request) in entries("RequestItems", call.input.get("RequestItems").members())? {
+        let is_read = call.operation == "BatchGetItem";
+        let mut items: Vec<&Json> = Vec::new();
+        if is_read {
+            items.extend(entries("Keys", request.get("Keys").elements())?);
+        } else {
+            for write in entries("RequestItems", request.elements())? {
+                let members = [("PutRequest", "Item"), ("DeleteRequest", "Key")];
+                let before = items.len();
+                let present = members.iter().filter(|(kind, _)| write.has(kind));
+                items.extend(present.map(|(kind, member)| write.get(kind).get(member)));
+                if items.len() == before {
+                    return Err(invalid("RequestItems"));
+                }
+            }
+        }
+        let mut names = attributes(request);
+        if let Some(names) = &mut names {
+            let members = items.iter().flat_map(|item| item.members());
+            names.extend(members.map(|(name, _)| &**name));
+        }
+        let mut needed = of_items(call, &table(scope, name)?, &call.operation, names);
+        if is_read {
+            needed.set("dynamodb:select", [select(has_projection(request), None)]);
+        }
+        all.push(Access {
+            keys: Keys::Items(items),
+            ..needed.into()
+        });
+    }
+    Ok(all)
+}
+
+/// "Permissions for Put, Update, Delete, and Get actions are governed by the permissions used for
+/// the underlying PutItem, UpdateItem, DeleteItem, and GetItem operations."
+fn transaction<'a>(scope: Scope<'_>, call: &'a Call) -> Result<Vec<Access<'a>>, ApiError> {
+    let is_read = call.operation == "TransactGetItems";
+    let mut all = Vec::new();
+    for entry in entries("TransactItems", call.input.get("TransactItems").elements())? {
+        let mut members = entry
+            .members()
+            .iter()
+            .filter(|(_, value)| *value != Json::Null);
+        let (Some((kind, request)), None) = (members.next(), members.next()) else {
+            return Err(invalid("TransactItems"));
+        };
+        match (&**kind, is_read) {
+            ("Get", true) | ("ConditionCheck" | "Delete" | "Put" | "Update", false) => {
+                all.push(item(scope, call, &format!("{kind}Item"), request)?);
+            }
+            _ => return Err(invalid("TransactItems")),
+        }
+    }
+    Ok(all)
+}
+
+fn statement<'a>(scope: Scope<'_>, call: &Call, request: &'a Json) -> Result<Access<'a>, ApiError> {
+    let parameters = request.get("Parameters").elements();
+    let parsed = partiql::parse(request.required("Statement")?, parameters);
+    let parsed = parsed
+        .ok_or_else(|| ApiError::validation("Statement wasn't well formed, can't be processed."))?;
+    let target = table_or_index(scope, parsed.table, parsed.index)?;
+    let mut needed = of_items(call, &target, parsed.action, Some(parsed.attributes));
+    if parsed.action == "PartiQLSelect" {
+        let select = select(parsed.has_projection, parsed.index);
+        needed.set("dynamodb:select", [select]);
+    } else {
+        let values = return_values(request, parsed.return_values);
+        needed.set("dynamodb:returnvalues", [values]);
+    }
+    Ok(Access {
+        needed,
+        index: parsed.index,
+        keys: Keys::Condition(parsed.condition),
+    })
+}

@@ -1,0 +1,246 @@
+//! The tags and key schemas that condition keys need. The gateway reads them from the server with
+//! the operator's key, and caches them for a second. A change through this gateway clears the cache.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use bytes::Bytes;
+use hearth_aws_client::{Body, Service};
+use hearth_aws_protocol::ApiError;
+use hearth_aws_protocol::sigv4::{CONTENT_SHA256, digest};
+use http::{HeaderMap, Request, StatusCode};
+use http_body_util::{BodyExt as _, Limited};
+use serde_json::{Value, json};
+
+use super::Tags;
+use super::document::Json;
+use super::json::Call;
+use super::resource::Resource;
+use super::xml::Element;
+use crate::app::App;
+
+/// The time for which a change through another gateway may go unnoticed.
+const FRESH_MS: u64 = 1_000;
+const ENTRIES_MAX: usize = 1_000;
+const RESPONSE_MAX_BYTES: usize = 1 << 20;
+/// The most pages of tags. A resource has up to 50 tags, and a page has at least 10.
+const PAGES_MAX: usize = 10;
+
+/// The facts about a resource.
+#[derive(Debug, Default)]
+pub(super) struct Description {
+    /// The tags. A missing resource has none. `None` if the server does not tell them.
+    pub(super) tags: Option<Tags>,
+    /// The partition key of a table, and those of its indexes by their names.
+    pub(super) partition_keys: BTreeMap<Option<String>, String>,
+}
+
+impl Description {
+    pub(super) fn partition_key(&self, index: Option<&str>) -> Option<&str> {
+        let key = self.partition_keys.get(&index.map(str::to_owned));
+        key.map(String::as_str)
+    }
+}
+
+/// The cache of descriptions.
+#[derive(Debug, Default)]
+pub(crate) struct Descriptions(Mutex<Cache>);
+
+#[derive(Debug, Default)]
+struct Cache {
+    /// The number of changes. A description that was requested before a change is not stored.
+    generation: u64,
+    /// The descriptions, each with the time at which it was requested.
+    entries: BTreeMap<Resource, (u64, Arc<Description>)>,
+}
+
+fn cache(app: &App) -> MutexGuard<'_, Cache> {
+    let descriptions = app.parts.get::<Descriptions>();
+    let Descriptions(cache) = descriptions.expect("a gateway is created with its cache");
+    cache.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Whether an operation can change a description.
+pub(super) fn is_change(operation: &str) -> bool {
+    let verbs = ["AddTags", "Create", "RemoveTags", "Tag", "Untag"];
+    let others = ["DeleteQueue", "DeleteStream", "DeleteTable", "UpdateTable"];
+    verbs.iter().any(|verb| operation.starts_with(verb)) || others.contains(&operation)
+}
+
+/// A request that can change descriptions. Dropping it clears the cache.
+pub(crate) struct Change<'a>(pub(crate) &'a App);
+
+impl Drop for Change<'_> {
+    fn drop(&mut self) {
+        let mut cache = cache(self.0);
+        cache.generation += 1;
+        cache.entries.clear();
+    }
+}
+
+/// Returns the description of a resource.
+pub(super) async fn describe(app: &App, resource: &Resource) -> Result<Arc<Description>, ApiError> {
+    let now = app.now().0;
+    let generation = {
+        let cache = cache(app);
+        match cache.entries.get(resource) {
+            Some((at, known)) if now < at + FRESH_MS => return Ok(Arc::clone(known)),
+            _ => cache.generation,
+        }
+    };
+    let mut description = Description::default();
+    description.tags = match resource {
+        Resource::Bucket(name) => s3_tags(app, &format!("/{name}?tagging")).await?,
+        Resource::Table(name) => table(app, name, &mut description.partition_keys).await?,
+        Resource::Stream(name) => stream_tags(app, name).await?,
+        Resource::Queue(name) => queue_tags(app, name).await?,
+    };
+    let (description, mut cache) = (Arc::new(description), cache(app));
+    if cache.entries.len() >= ENTRIES_MAX {
+        cache.entries.clear();
+    }
+    if cache.generation == generation {
+        let entry = (now, Arc::clone(&description));
+        cache.entries.insert(resource.clone(), entry);
+    }
+    Ok(description)
+}
+
+/// Sends a request. A failure of the server is an error, so that the client retries.
+async fn fetch(
+    app: &App,
+    service: Service,
+    request: Request<Body>,
+) -> Result<(StatusCode, Bytes), ApiError> {
+    let (head, body) = super::forward(app, service, request).await?.into_parts();
+    let is_failure = head.status.is_server_error() && head.status != StatusCode::NOT_IMPLEMENTED;
+    match Limited::new(body, RESPONSE_MAX_BYTES).collect().await {
+        Ok(body) if !is_failure => Ok((head.status, body.to_bytes())),
+        _ => {
+            let text = format!("The settings of the resource cannot be read from {service}.");
+            Err(ApiError::service_unavailable(text))
+        }
+    }
+}
+
+/// Returns a subresource of a bucket or an object. It is empty if it does not exist, and `None` if
+/// the server does not tell it.
+pub(super) async fn s3_document(app: &App, path: &str) -> Result<Option<Element>, ApiError> {
+    let request = Request::get(path).header(CONTENT_SHA256, hex::encode(digest(b"")));
+    let request = request.body(Body::from(Bytes::new()));
+    let request = request.map_err(|error| ApiError::validation(error.to_string()))?;
+    Ok(match fetch(app, Service::S3, request).await? {
+        (StatusCode::OK, body) => Element::parse(&body).ok(),
+        // The second status is that of a delete marker.
+        (StatusCode::NOT_FOUND | StatusCode::METHOD_NOT_ALLOWED, _) => Some(Element::default()),
+        _ => None,
+    })
+}
+
+/// Returns the tags of a bucket or an object, by the path and query of their subresource.
+pub(super) async fn s3_tags(app: &App, path: &str) -> Result<Option<Tags>, ApiError> {
+    Ok(s3_document(app, path)
+        .await?
+        .and_then(|document| document.tags().ok()))
+}
+
+/// Calls an operation. The output is `Null` for a missing resource, and `None` for other errors.
+async fn call(
+    app: &App,
+    service: Service,
+    operation: &str,
+    input: &Value,
+) -> Result<Option<Value>, ApiError> {
+    let call = Call::new(
+        service,
+        operation,
+        Json::parse(input.to_string().as_bytes())?,
+    );
+    let (status, body) = fetch(app, service, call.request(&HeaderMap::new())?).await?;
+    let output = serde_json::from_slice::<Value>(&body).ok();
+    if status.is_success() {
+        return Ok(output);
+    }
+    let code = output.as_ref().and_then(|output| output["__type"].as_str());
+    let missing = ["ResourceNotFound", "QueueDoesNotExist", "NonExistentQueue"];
+    let is_missing = code.is_some_and(|code| missing.iter().any(|name| code.contains(name)));
+    Ok(is_missing.then_some(Value::Null))
+}
+
+fn elements(list: &Value) -> impl Iterator<Item = &Value> {
+    list.as_array().into_iter().flatten()
+}
+
+/// Reads all pages of a list of tags. `next` returns the member and the value for the next page.
+async fn listed_tags(
+    app: &App,
+    (service, operation): (Service, &str),
+    mut input: Value,
+    next: fn(&Value) -> Option<(&'static str, Value)>,
+) -> Result<Option<Tags>, ApiError> {
+    let mut tags = Tags::new();
+    for _ in 0..PAGES_MAX {
+        let Some(page) = call(app, service, operation, &input).await? else {
+            break;
+        };
+        let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
+        tags.extend(elements(&page["Tags"]).map(|tag| (text(&tag["Key"]), text(&tag["Value"]))));
+        let members = page["Tags"].as_object().into_iter().flatten();
+        tags.extend(members.map(|(key, value)| (key.clone(), text(value))));
+        match next(&page) {
+            Some((member, value)) => input[member] = value,
+            None => return Ok(Some(tags)),
+        }
+    }
+    Ok(None)
+}
+
+/// Reads the partition keys of a table, and returns its tags.
+async fn table(
+    app: &App,
+    name: &str,
+    keys: &mut BTreeMap<Option<String>, String>,
+) -> Result<Option<Tags>, ApiError> {
+    let input = json!({ "TableName": name });
+    let output = match call(app, Service::DynamoDb, "DescribeTable", &input).await? {
+        Some(output) if !output.is_null() => output,
+        other => return Ok(other.map(|_| Tags::new())),
+    };
+    let table = &output["Table"];
+    let indexes = ["GlobalSecondaryIndexes", "LocalSecondaryIndexes"];
+    let indexes = indexes.iter().flat_map(|kind| elements(&table[kind]));
+    for one in indexes.chain([table]) {
+        let hashed: Vec<&Value> = elements(&one["KeySchema"])
+            .filter(|key| key["KeyType"] == "HASH")
+            .collect();
+        // An index with several partition keys has no single leading key.
+        if let [key] = hashed[..]
+            && let Some(key) = key["AttributeName"].as_str()
+        {
+            keys.insert(one["IndexName"].as_str().map(str::to_owned), key.to_owned());
+        }
+    }
+    let input = json!({ "ResourceArn": table["TableArn"] });
+    let next = |page: &Value| Some(("NextToken", page["NextToken"].as_str()?.into()));
+    listed_tags(app, (Service::DynamoDb, "ListTagsOfResource"), input, next).await
+}
+
+async fn stream_tags(app: &App, name: &str) -> Result<Option<Tags>, ApiError> {
+    let next = |page: &Value| {
+        let last = elements(&page["Tags"]).last()?;
+        (page["HasMoreTags"] == true).then(|| ("ExclusiveStartTagKey", last["Key"].clone()))
+    };
+    let input = json!({ "StreamName": name });
+    listed_tags(app, (Service::Kinesis, "ListTagsForStream"), input, next).await
+}
+
+async fn queue_tags(app: &App, name: &str) -> Result<Option<Tags>, ApiError> {
+    let input = json!({ "QueueName": name });
+    match call(app, Service::Sqs, "GetQueueUrl", &input).await? {
+        Some(output) if !output.is_null() => {
+            let input = json!({ "QueueUrl": output["QueueUrl"] });
+            listed_tags(app, (Service::Sqs, "ListQueueTags"), input, |_| None).await
+        }
+        other => Ok(other.map(|_| Tags::new())),
+    }
+}

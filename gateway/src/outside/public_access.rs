@@ -1,0 +1,59 @@
+//! The settings of S3 Block Public Access that concern bucket policies. The server stores them, but
+//! only the gateway evaluates policies. Source:
+//! <https://docs.aws.amazon.com/AmazonS3/latest/userguide/access-control-block-public-access.html>
+
+use hearth_aws_protocol::ApiError;
+use hearth_core::policy::{Effect, Policy, Principal, Statement};
+
+use super::lookup;
+use crate::app::App;
+
+/// The setting that rejects a new public policy.
+pub(crate) const BLOCK_POLICY: &str = "BlockPublicPolicy";
+/// The setting that keeps other accounts out of a bucket with a public policy.
+pub(super) const RESTRICT_BUCKET: &str = "RestrictPublicBuckets";
+
+/// The condition keys with which a statement for all principals is not public.
+const FIXING_KEYS: &str = "aws:principalaccount aws:principalarn aws:principalorgid \
+    aws:sourceaccount aws:sourcearn aws:sourceip aws:sourceowner aws:sourcevpc aws:sourcevpce \
+    aws:userid s3:dataaccesspointaccount s3:dataaccesspointarn";
+const FIXING_OPERATORS: &str =
+    "ArnEquals ArnLike IpAddress StringEquals StringEqualsIgnoreCase StringLike";
+
+fn is_public(statement: &Statement) -> bool {
+    let is_for_all = match &statement.principal {
+        Some(Principal::Named(kinds)) => kinds.values().any(|all| all.iter().any(|one| one == "*")),
+        // A statement without `Principal` has `NotPrincipal`.
+        Some(Principal::Everybody(_)) | None => true,
+    };
+    let is_open = |value: &str| value.starts_with(['*', '$']) || value.ends_with("/0");
+    let conditions = statement.condition.iter();
+    let mut keys = conditions
+        .filter(|(operator, _)| FIXING_OPERATORS.split(' ').any(|one| one == *operator))
+        .flat_map(|(_, keys)| keys);
+    let is_fixed = keys.any(|(key, values)| {
+        let mut fixing = FIXING_KEYS.split(' ');
+        fixing.any(|one| one.eq_ignore_ascii_case(key)) && !values.iter().any(is_open)
+    });
+    statement.effect == Effect::Allow && is_for_all && !is_fixed
+}
+
+/// Denies a request if a policy is public and the bucket has a setting against that.
+pub(crate) async fn check(
+    app: &App,
+    bucket: &str,
+    policy: &Policy,
+    setting: &str,
+) -> Result<(), ApiError> {
+    if !policy.statement.iter().any(is_public) {
+        return Ok(());
+    }
+    let settings = lookup::s3_document(app, &format!("/{bucket}?publicAccessBlock")).await?;
+    let value = settings.as_ref().and_then(|all| all.member(setting).ok()?);
+    if value.is_some_and(|value| value.trim().eq_ignore_ascii_case("true")) {
+        return Err(ApiError::access_denied(format!(
+            "Public policies are blocked by the {setting} block public access setting."
+        )));
+    }
+    Ok(())
+}

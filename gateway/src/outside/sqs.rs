@@ -1,0 +1,70 @@
+//! The permissions for requests to an SQS server outside. Source:
+//! <https://docs.aws.amazon.com/service-authorization/latest/reference/list_amazonsqs.html>
+
+use hearth_aws_protocol::ApiError;
+use hearth_kit::Scope;
+
+use super::Needed;
+use super::document::invalid;
+use super::json::{Call, find};
+use super::resource::{Target, name};
+
+/// The operations, by the member that names their queue.
+const OPERATIONS: [(&str, &str); 4] = [
+    ("", "ListQueues"),
+    ("QueueName", "CreateQueue GetQueueUrl"),
+    ("SourceArn", "ListMessageMoveTasks StartMessageMoveTask"),
+    (
+        "QueueUrl",
+        "AddPermission ChangeMessageVisibility ChangeMessageVisibilityBatch DeleteMessage
+        DeleteMessageBatch DeleteQueue GetQueueAttributes ListDeadLetterSourceQueues ListQueueTags
+        PurgeQueue ReceiveMessage RemovePermission SendMessage SendMessageBatch SetQueueAttributes
+        TagQueue UntagQueue",
+    ),
+];
+
+/// Returns the permissions for a request.
+pub(super) fn needed(scope: Scope<'_>, call: &Call) -> Result<Vec<Needed>, ApiError> {
+    let (operation, input) = (&*call.operation, &call.input);
+    let member = find(&OPERATIONS, operation)?;
+    // A batch needs the permission of its entries.
+    let action = format!("sqs:{}", operation.trim_end_matches("Batch"));
+    if member.is_empty() {
+        return Ok(vec![Needed::new(action, "*")]);
+    }
+    let mut others = ["QueueName", "QueueUrl"].into_iter();
+    if let Some(other) = others.find(|other| *other != member && input.has(other)) {
+        return Err(invalid(other));
+    }
+    let value = input.required(member)?;
+    let queue = match member {
+        "QueueName" => Target::named(scope, "sqs", name(member, value)?),
+        "QueueUrl" => Target::named(scope, "sqs", queue_in(value)?),
+        _ => Target::parse(scope, "sqs", (member, value))?.0,
+    };
+    let mut all = vec![queue.needed(action).with_request_tags(call)?];
+    let is_tag = |name: &str| name == "tags" || name.starts_with("Tag");
+    if operation == "CreateQueue" && input.members().iter().any(|(name, _)| is_tag(name)) {
+        all.push(queue.needed("sqs:TagQueue").with_request_tags(call)?);
+    }
+    if operation == "StartMessageMoveTask" {
+        // Without a destination, messages return to queues that the request does not name.
+        let destination = ("DestinationArn", input.required("DestinationArn")?);
+        let (destination, _) = Target::parse(scope, "sqs", destination)?;
+        all.push(destination.needed("sqs:SendMessage"));
+        all.extend(["sqs:ReceiveMessage", "sqs:DeleteMessage"].map(|action| queue.needed(action)));
+    }
+    Ok(all)
+}
+
+/// Returns the queue in a URL such as `http://host/123456789012/name`.
+fn queue_in(url: &str) -> Result<&str, ApiError> {
+    let rest = url.split_once("://").map_or(url, |(_, rest)| rest);
+    let segments: Vec<&str> = rest.splitn(4, '/').collect();
+    match segments[..] {
+        [.., queue] if segments.len() <= 3 && !url.contains(['?', '#', '\\', '%']) => {
+            name("QueueUrl", queue)
+        }
+        _ => Err(invalid("QueueUrl")),
+    }
+}

@@ -1,0 +1,167 @@
+//! The XML documents of S3 that select objects or set tags. The server gets the parsed document,
+//! written again.
+
+use hearth_aws_protocol::{ApiError, ErrorCode};
+use quick_xml::Reader;
+use quick_xml::escape::{escape, unescape};
+use quick_xml::events::Event;
+
+use super::Tags;
+
+/// The most elements: 1,000 objects to delete with five members each.
+const ELEMENTS_MAX: usize = 6_002;
+const DEPTH_MAX: usize = 8;
+
+/// An element. Its attributes are dropped.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct Element {
+    pub(crate) name: String,
+    pub(crate) text: String,
+    pub(crate) children: Vec<Element>,
+}
+
+pub(crate) fn malformed() -> ApiError {
+    let text = "The XML you provided was not well-formed or did not validate against our \
+                published schema";
+    ApiError::new(ErrorCode::new("MalformedXML", 400), text)
+}
+
+impl Element {
+    pub(crate) fn leaf(name: &str, text: &str) -> Self {
+        Self {
+            name: name.to_owned(),
+            text: text.to_owned(),
+            children: Vec::new(),
+        }
+    }
+
+    pub(crate) fn parse(body: &[u8]) -> Result<Self, ApiError> {
+        Self::read(body).ok_or_else(malformed)
+    }
+
+    fn read(body: &[u8]) -> Option<Self> {
+        let mut reader = Reader::from_str(std::str::from_utf8(body).ok()?);
+        reader.config_mut().expand_empty_elements = true;
+        // The first entry is the document, whose only child is the root.
+        let (mut open, mut count) = (vec![Self::default()], 0);
+        loop {
+            let text = match reader.read_event().ok()? {
+                Event::Start(start) if open.len() <= DEPTH_MAX && count < ELEMENTS_MAX => {
+                    let name = std::str::from_utf8(start.name().into_inner()).ok();
+                    let name = name.filter(|name| name.chars().all(char::is_alphanumeric))?;
+                    open.push(Self::leaf(name, ""));
+                    count += 1;
+                    continue;
+                }
+                Event::End(_) => {
+                    let closed = open.pop()?;
+                    open.last_mut()?.children.push(closed);
+                    continue;
+                }
+                Event::Text(text) => text.decode().ok()?,
+                Event::CData(text) => text.decode().ok()?,
+                Event::GeneralRef(name) => {
+                    let reference = format!("&{};", name.decode().ok()?);
+                    unescape(&reference).ok()?.into_owned().into()
+                }
+                Event::Decl(_) | Event::Comment(_) => continue,
+                Event::Eof => break,
+                _ => return None,
+            };
+            open.last_mut()?.text.push_str(&text);
+        }
+        let [document] = <[Self; 1]>::try_from(open).ok()?;
+        let [root] = <[Self; 1]>::try_from(document.children).ok()?;
+        Some(root)
+    }
+
+    /// Returns the text of the child with a name. It must be unique and have no children.
+    pub(crate) fn member(&self, name: &str) -> Result<Option<&str>, ApiError> {
+        let mut named = self.children.iter().filter(|child| child.name == name);
+        match (named.next(), named.next()) {
+            (None, _) => Ok(None),
+            (Some(child), None) if child.children.is_empty() => Ok(Some(&child.text)),
+            _ => Err(malformed()),
+        }
+    }
+
+    /// Checks that all children have one of these names.
+    pub(crate) fn only(&self, names: &[&str]) -> Result<(), ApiError> {
+        let is_known = |child: &Self| names.contains(&&*child.name);
+        let is_valid = self.children.iter().all(is_known);
+        is_valid.then_some(()).ok_or_else(malformed)
+    }
+
+    /// Returns the tags of a `Tagging` document.
+    pub(crate) fn tags(&self) -> Result<Tags, ApiError> {
+        self.only(&["TagSet"])?;
+        let mut tags = Tags::new();
+        for set in &self.children {
+            set.only(&["Tag"])?;
+            for tag in &set.children {
+                tag.only(&["Key", "Value"])?;
+                let key = tag.member("Key")?.ok_or_else(malformed)?;
+                let value = tag.member("Value")?.unwrap_or_default();
+                tags.push((key.to_owned(), value.to_owned()));
+            }
+        }
+        Ok(tags)
+    }
+
+    /// Returns the element as a document.
+    pub(crate) fn document(&self) -> String {
+        let Self { name, .. } = self;
+        let mut out = format!(r#"<{name} xmlns="http://s3.amazonaws.com/doc/2006-03-01/">"#);
+        self.write_content(&mut out);
+        out
+    }
+
+    /// Writes the content and the end tag.
+    fn write_content(&self, out: &mut String) {
+        if self.children.is_empty() {
+            // Parsers would change a literal carriage return to a line feed.
+            out.push_str(&escape(&self.text).replace('\r', "&#13;"));
+        }
+        for child in &self.children {
+            out.extend(["<", &child.name, ">"]);
+            child.write_content(out);
+        }
+        out.extend(["</", &self.name, ">"]);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_spelling_of_a_key_is_the_same_key() {
+        for key in [
+            "hide/it",
+            "h&#105;de/it",
+            "<![CDATA[hide]]>/it",
+            "hi<!-- -->de/it",
+        ] {
+            let object = Element::parse(format!("<Object><Key>{key}</Key></Object>").as_bytes());
+            let object = object.unwrap();
+            assert_eq!(object.member("Key").unwrap(), Some("hide/it"));
+            assert!(object.document().ends_with("><Key>hide/it</Key></Object>"));
+        }
+    }
+
+    #[test]
+    fn ambiguous_and_oversized_documents_are_rejected() {
+        for body in [
+            "<!DOCTYPE a [<!ENTITY b \"c\">]><a>&b;</a>",
+            "<a><x:Key>k</x:Key></a>",
+            "<a/><a/>",
+            "<a>",
+            &"<a>".repeat(100),
+            &format!("<a>{}</a>", "<b/>".repeat(ELEMENTS_MAX)),
+        ] {
+            assert!(Element::parse(body.as_bytes()).is_err(), "{body:.40}");
+        }
+        let twice = Element::parse(b"<a><Key>1</Key><Key>2</Key></a>").unwrap();
+        assert!(twice.member("Key").is_err());
+    }
+}
