@@ -29,7 +29,7 @@ SEEDS ?= 20
 FROM ?= 1
 JOBS ?= $(shell nproc)
 
-.PHONY: help demo test test-rust test-v2 test-e2e test-runtimes test-packs test-extremes test-brokers test-faults test-upgrade test-k8s test-sdks test-apps test-sim sim sim-one sim-same sim-mutants sim-build check fix bench bench-cold bench-control bench-overload bench-functions bench-events bench-apis bench-metering bench-metrics bench-rules bench-sqs bench-latency bench-deployments bench-idle-apis bench-vpc bench-report bench-compare old chaos soak-events fuzz setup lints runtimes
+.PHONY: help demo test test-rust test-v2 test-e2e test-runtimes test-packs test-extremes test-brokers test-faults test-upgrade test-k8s test-sdks test-apps test-sim sim sim-one sim-same sim-mutants sim-build check fix bench bench-cold bench-control bench-overload bench-functions bench-events bench-apis bench-metering bench-metrics bench-rules bench-sqs bench-latency bench-deployments bench-idle-apis bench-vpc bench-report bench-compare old chaos soak-events fuzz fuzz-parsers setup lints runtimes
 
 help:
 	@echo "make demo    build, start a 3/2/2 cluster, deploy and invoke a function with boto3 and the AWS CLI, kill all of it"
@@ -45,6 +45,7 @@ help:
 	@echo "make test-sdks  the AWS SDKs for JavaScript and Rust, Powertools, Terraform and deployment tools, unmodified, against a cluster (15 minutes the first time; root)"
 	@echo "make soak-events   50,000 events (EVENTS=n), and as many messages of each kind, while a node is killed every 3 s (root)"
 	@echo "make fuzz    100,000 random requests (REQUESTS=n) over all operations of Lambda, Logs, IAM and STS (root)"
+	@echo "make fuzz-parsers   libFuzzer on each parser and evaluator, for SECONDS=600 each (TARGETS=\"vtl yaml\" selects some)"
 	@echo "make sim     SEEDS=200 [FROM=1]: a whole cluster in simulation, one process a seed; sim-one SEED=n repeats one"
 	@echo "make check   formatting, lints, docs, generated code, architecture, chart; writes nothing"
 	@echo "make fix     formatting and what clippy can mend"
@@ -139,6 +140,10 @@ soak-events: runtimes
 
 fuzz: runtimes
 	HEARTH_FUZZ_REQUESTS=$(or $(REQUESTS),100000) $(PYTEST) -s tests/e2e/test_fuzz.py
+
+fuzz-parsers: setup
+	scripts/setup g++
+	tests/fuzz/run $(or $(SECONDS),600) $(TARGETS)
 
 test-extremes: runtimes
 	$(PYTEST) -s $(EXTREMES:%=tests/e2e/test_%.py)

@@ -144,7 +144,7 @@ impl FunctionConfig {
             target_arn: Option<String>,
         }
         let kept = self.kept.get("DeadLetterConfig")?;
-        let config: DeadLetterConfig = serde_json::from_str(kept).ok()?;
+        let config: DeadLetterConfig = crate::json::from_str(kept).ok()?;
         config.target_arn.filter(|arn| !arn.is_empty())
     }
 }
@@ -216,7 +216,7 @@ fn provider(kept: &BTreeMap<String, String>) -> Option<String> {
         lambda_managed_instances_capacity_provider_config: Named,
     }
     let config: CapacityProviderConfig =
-        serde_json::from_str(kept.get("CapacityProviderConfig")?).ok()?;
+        crate::json::from_str(kept.get("CapacityProviderConfig")?).ok()?;
     let named = config.lambda_managed_instances_capacity_provider_config;
     Some(named.capacity_provider_arn)
 }

@@ -36,3 +36,4 @@ pub mod worker_health;
 
 pub use arn::Arn;
 pub use error::{Error, ErrorCode, Result};
+pub use hearth_bounded::{self as bounded, json};

@@ -102,7 +102,7 @@ impl SourceSupport for OfGateway {
 /// Returns the type of a function's error. Its text and its stack are the account's own, and the
 /// log of the pipe has them.
 fn error_type(failure: &Failure) -> String {
-    let payload: Value = serde_json::from_str(&failure.message).unwrap_or_default();
+    let payload: Value = hearth_core::json::from_str(&failure.message).unwrap_or_default();
     let kind = payload["errorType"].as_str().unwrap_or_default();
     kind.chars().take(100).collect()
 }

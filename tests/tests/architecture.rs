@@ -9,11 +9,12 @@ mod architecture {
     /// Our crates by folder, and our crates that each may depend on. Services are found by their
     /// folders.
     const MAY_DEPEND_ON: &[(&str, &str)] = &[
-        ("core", ""),
+        ("bounded", ""),
+        ("core", "bounded"),
         ("proto", "core"),
         ("node", "core"),
         ("registry", "core node"),
-        ("aws/protocol", ""),
+        ("aws/protocol", "bounded"),
         ("aws/client", "core node aws-protocol"),
         ("services/kit", "core aws-protocol"),
         ("aws/apis", "core aws-protocol kit"),

@@ -48,7 +48,7 @@ impl Received {
 
     /// Makes the answer of a function. The patterns are compared with the function's error.
     pub fn of_function(payload: Bytes) -> Self {
-        let answer: Value = serde_json::from_slice(&payload).unwrap_or_default();
+        let answer: Value = hearth_core::json::from_slice(&payload).unwrap_or_default();
         let error = answer["errorMessage"].as_str().unwrap_or_default();
         Self {
             selected_by: Some(error.to_owned()),
@@ -62,7 +62,7 @@ impl Received {
     /// template names no status.
     pub fn mock(body: &[u8]) -> Option<Self> {
         let text = String::from_utf8_lossy(body);
-        let status = match serde_json::from_str::<Value>(&text) {
+        let status = match hearth_core::json::from_str::<Value>(&text) {
             Ok(read) => read["statusCode"]
                 .as_u64()
                 .and_then(|status| u16::try_from(status).ok()),

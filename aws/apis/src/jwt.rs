@@ -121,7 +121,7 @@ pub async fn check(
 /// Returns the issuer that a token names. Nothing of the token is checked yet.
 pub fn issuer(token: &str) -> Option<String> {
     let payload = URL_SAFE_NO_PAD.decode(token.split('.').nth(1)?).ok()?;
-    let claims: Value = serde_json::from_slice(&payload).ok()?;
+    let claims: Value = hearth_core::json::from_slice(&payload).ok()?;
     claims.get("iss")?.as_str().map(str::to_owned)
 }
 
@@ -175,7 +175,7 @@ async fn read(cx: &Context, uri: &str) -> Option<Value> {
         .await
         .ok()?;
     let is_read = answer.status().is_success();
-    serde_json::from_slice(answer.body())
+    hearth_core::json::from_slice(answer.body())
         .ok()
         .filter(|_| is_read)
 }

@@ -6,6 +6,9 @@ use serde_json::{Map, Value};
 
 use crate::vtl::{Request, Template};
 
+/// The most bytes of the body that all mappings of an integration or a response read together.
+const BODY_READS_MAX_BYTES: usize = 10 << 20;
+
 /// The place of a parameter in a request or a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Place {
@@ -22,6 +25,8 @@ pub struct Mapping {
     /// The name of the new parameter.
     pub name: String,
     from: Source,
+    /// The largest body that this mapping reads. For a larger one it has no value.
+    body_max_bytes: usize,
 }
 
 /// The origin of a value.
@@ -62,9 +67,17 @@ impl Mapping {
     /// Reads the mappings of an integration or of a response. Those without a meaning are left out.
     pub fn all(shown: Option<&Map<String, Value>>) -> Vec<Self> {
         let shown = shown.into_iter().flatten();
-        shown
-            .filter_map(|(to, from)| Self::new(to, from.as_str()?))
-            .collect()
+        let all = shown.filter_map(|(to, from)| Self::new(to, from.as_str()?));
+        let mut all: Vec<Self> = all.collect();
+        let readers = all.iter().filter(|one| one.reads_body()).count();
+        for one in &mut all {
+            one.body_max_bytes /= readers.max(1);
+        }
+        all
+    }
+
+    fn reads_body(&self) -> bool {
+        matches!(self.from, Source::Body | Source::BodyPart(_))
     }
 
     fn new(to: &str, from: &str) -> Option<Self> {
@@ -86,11 +99,15 @@ impl Mapping {
             place,
             name: name.to_owned(),
             from: Source::new(from)?,
+            body_max_bytes: BODY_READS_MAX_BYTES,
         })
     }
 
     /// Returns the values of the new parameter. There is none if the origin has no value.
     pub fn values(&self, given: &Given<'_>) -> Vec<String> {
+        if self.reads_body() && given.body.len() > self.body_max_bytes {
+            return Vec::new();
+        }
         let one = |value: Option<&Value>| value.and_then(scalar).into_iter().collect();
         let chosen = |mut values: Vec<String>, all: bool| match all {
             true => values,

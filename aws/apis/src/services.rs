@@ -72,7 +72,7 @@ async fn operation(
         name.ok_or_else(|| Failure::new("MissingAction", "The request names no operation.", 400))?;
     let is_json = !is_form && sent.body.trim_ascii_start().starts_with(b"{");
     let mut input = match is_json {
-        true => serde_json::from_slice(&sent.body)
+        true => hearth_core::json::from_slice(&sent.body)
             .map_err(|error| Failure::new("SerializationException", error.to_string(), 400))?,
         false => members(cx, service, name, &fields)?,
     };

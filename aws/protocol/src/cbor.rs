@@ -5,9 +5,12 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use ciborium::Value as Cbor;
+use hearth_bounded::json::{ARRAY_BYTES, ELEMENT_BYTES, OBJECT_BYTES};
+use hearth_bounded::memory_limit;
 use http::HeaderMap;
 use serde_json::Value;
 
+use crate::error::ApiError;
 use crate::types::Timestamp;
 
 pub const CONTENT_TYPE: &str = "application/x-amz-cbor-1.1";
@@ -15,6 +18,10 @@ pub const CONTENT_TYPE: &str = "application/x-amz-cbor-1.1";
 /// The tag of a time.
 const TIME: u64 = 1;
 const NANOS_PER_MILLI: i128 = 1_000_000;
+/// The most levels of a document, as in JSON.
+const DEPTH_MAX: usize = 128;
+/// Bytes of a string besides its content, with its share of a member of an object.
+const STRING_BYTES: usize = 48;
 
 /// Whether the body of a request is in CBOR.
 #[must_use]
@@ -26,7 +33,49 @@ pub fn is_sent(headers: &HeaderMap) -> bool {
 /// Returns a document in the form of awsJson1.1. `None` if it cannot be read.
 #[must_use]
 pub fn read(document: &[u8]) -> Option<Value> {
-    json(ciborium::from_reader::<Cbor, _>(document).ok()?, of_millis)
+    json(parse(document).ok()?, of_millis)
+}
+
+/// Parses a document within the limits on memory and depth.
+pub(crate) fn parse(document: &[u8]) -> Result<Cbor, ApiError> {
+    if parsed_size(document) > memory_limit(document.len()) {
+        return Err(ApiError::too_many_values());
+    }
+    ciborium::de::from_reader_with_recursion_limit(document, DEPTH_MAX).map_err(|_| malformed())
+}
+
+pub(crate) fn malformed() -> ApiError {
+    ApiError::serialization("The body is not valid CBOR.")
+}
+
+/// Estimates the bytes of a document as a JSON value, from the heads of its items (RFC 8949, 3).
+pub(crate) fn parsed_size(document: &[u8]) -> usize {
+    let limit = memory_limit(document.len());
+    let (mut size, mut rest) = (0, document);
+    while let Some((first, after)) = rest.split_first().filter(|_| size <= limit) {
+        let (major, short) = (first >> 5, first & 0x1f);
+        let (width, start) = match short {
+            0..24 => (0, u64::from(short)),
+            24..28 => (1 << (short - 24), 0),
+            _ => (0, 0),
+        };
+        let (argument, after) = after.split_at(after.len().min(width));
+        let argument = argument
+            .iter()
+            .fold(start, |n, byte| (n << 8) | u64::from(*byte));
+        let length = usize::try_from(argument).map_or(after.len(), |n| n.min(after.len()));
+        // Bytes exist in base64 too, for a moment.
+        let (skipped, bytes) = match major {
+            2 => (length, STRING_BYTES + 3 * length),
+            3 => (length, STRING_BYTES + length),
+            4 => (0, ARRAY_BYTES),
+            5 => (0, OBJECT_BYTES),
+            _ => (0, 0),
+        };
+        size += ELEMENT_BYTES + bytes;
+        rest = &after[skipped..];
+    }
+    size
 }
 
 /// Returns a time of milliseconds as seconds.

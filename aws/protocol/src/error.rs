@@ -131,12 +131,17 @@ impl ApiError {
     pub fn new(code: ErrorCode, message: impl Into<String>) -> Self {
         Self {
             code,
-            message: message.into(),
+            message: shortened(message.into(), MESSAGE_END_CHARS),
             reason: None,
             retry_after_seconds: None,
             is_typed: true,
             source: None,
         }
+    }
+
+    /// The parsed form of a request's body would take too much memory.
+    pub fn too_many_values() -> Self {
+        Self::request_entity_too_large("The request's document has too many values.")
     }
 
     pub fn access_denied(message: impl Into<String>) -> Self {
@@ -222,6 +227,21 @@ impl ApiError {
         let is_user = self.code.status < 500;
         let has_type = self.code.body.has_type && self.is_typed;
         has_type.then_some(if is_user { "User" } else { "Service" })
+    }
+}
+
+/// The characters that are kept at each end of a message, which may quote megabytes of a request.
+const MESSAGE_END_CHARS: usize = 16 << 10;
+
+/// Returns a text without its middle if it has more than `kept` characters at each end.
+pub(crate) fn shortened(text: String, kept: usize) -> String {
+    if text.len() <= 2 * kept {
+        return text;
+    }
+    let from = text.char_indices().nth(kept);
+    match from.zip(text.char_indices().nth_back(kept - 1)) {
+        Some(((from, _), (to, _))) if from < to => format!("{}...{}", &text[..from], &text[to..]),
+        _ => text,
     }
 }
 

@@ -6,8 +6,19 @@ use std::fmt::Write as _;
 use serde_json::{Map, Value};
 
 use crate::enumeration;
-use crate::error::ApiError;
+use crate::error::{ApiError, shortened};
 use crate::shape::{Kind, Shape};
+
+/// The number of violations after which the check skips further values.
+const VIOLATIONS_MAX: usize = 100;
+/// The characters that are kept at each end of a text about violations. The text quotes values that
+/// may be megabytes long, and the violated constraint is at its end.
+const KEPT_CHARS: usize = 2_048;
+
+/// Shortens a text about violations, or a value in it.
+pub(crate) fn excerpt(text: String) -> String {
+    shortened(text, KEPT_CHARS)
+}
 
 /// One violated constraint.
 #[derive(Debug, PartialEq, Eq)]
@@ -101,6 +112,9 @@ fn walk_members(
 }
 
 fn walk(shape: &'static Shape, value: &Value, path: &str, found: &mut Vec<Violation>) {
+    if found.len() >= VIOLATIONS_MAX {
+        return;
+    }
     for constraint in violated(shape, value) {
         found.push(violation(shape, value, path, &constraint));
     }
@@ -109,7 +123,7 @@ fn walk(shape: &'static Shape, value: &Value, path: &str, found: &mut Vec<Violat
             walk_members(shape, members, path, found);
         }
         (Kind::List { member, .. }, Value::Array(elements)) => {
-            walk_elements(shape, member, elements, path, found);
+            walk_elements(shape, member, (value, elements), path, found);
         }
         (Kind::Map { key, value: of, .. }, Value::Object(entries)) => {
             let keys = entries.keys().map(|k| Value::String(k.clone()));
@@ -119,6 +133,7 @@ fn walk(shape: &'static Shape, value: &Value, path: &str, found: &mut Vec<Violat
                 walk_entries(shape, of, values, ("Map value", value), path, found);
             } else {
                 for (name, entry) in entries {
+                    let name = excerpt(name.clone());
                     walk(of, entry, &format!("{path}.{name}.member"), found);
                 }
             }
@@ -132,19 +147,21 @@ fn walk(shape: &'static Shape, value: &Value, path: &str, found: &mut Vec<Violat
 fn walk_elements(
     list: &'static Shape,
     member: &'static Shape,
-    elements: &[Value],
+    (whole, elements): (&Value, &[Value]),
     path: &str,
     found: &mut Vec<Violation>,
 ) {
     if is_simple(member) {
         if elements.iter().any(|element| breaks(member, element)) {
             let constraint = format!("Member must satisfy constraint: {}", all_of(member));
-            let value = Value::Array(elements.to_vec());
-            found.push(violation_of(list, member, &value, path, &constraint));
+            found.push(violation_of(list, member, whole, path, &constraint));
         }
         return;
     }
     for (index, element) in elements.iter().enumerate() {
+        if found.len() >= VIOLATIONS_MAX {
+            return;
+        }
         let path = format!("{path}.{}.member", index + 1);
         if element.is_null() {
             found.push(not_null(path));
@@ -183,7 +200,7 @@ fn violation(shape: &'static Shape, value: &Value, path: &str, constraint: &str)
     let shown = if shape.sensitive {
         "Value".to_owned()
     } else {
-        format!("Value '{}'", render(shape, value))
+        format!("Value '{}'", excerpt(render(shape, value)))
     };
     Violation {
         path: path.to_owned(),

@@ -5,13 +5,13 @@ use http::Response;
 use http::request::Parts;
 use serde_json::{Map, Value};
 
-use crate::codes;
 use crate::error::ApiError;
 use crate::model::{Input, Model, Operation, Output, Protocol};
 use crate::protocol::{json, query, rest_json, rpc_cbor};
 use crate::router::{self, Label};
 use crate::shape::Shape;
 use crate::validate::{self, Violation};
+use crate::{cbor, codes};
 
 /// The operation of a request, and the labels of its path.
 #[derive(Clone, Debug)]
@@ -139,6 +139,24 @@ impl Model {
         Ok(Route { operation, labels })
     }
 
+    /// Estimates the bytes that the members of a request take in memory, without parsing them.
+    pub fn parsed_size(&self, parts: &Parts, body: &[u8]) -> usize {
+        match self.spoken(parts).protocol {
+            Protocol::Cbor { .. } => cbor::parsed_size(body),
+            Protocol::Json { .. } => hearth_bounded::json::parsed_size(body),
+            Protocol::RestJson => {
+                let route = self.route(parts, body).ok();
+                let input = route.and_then(|route| route.operation.input);
+                match input.is_some_and(|shape| shape.raw_payload().is_none()) {
+                    true => hearth_bounded::json::parsed_size(body),
+                    false => 0,
+                }
+            }
+            // A form has a limited number of fields, which are copied into the members.
+            Protocol::Query { .. } | Protocol::Ec2 { .. } => 2 * body.len(),
+        }
+    }
+
     /// Returns the members of a request. Each has the type of its shape. The constraints are not
     /// checked.
     ///
@@ -181,8 +199,9 @@ impl Model {
     /// # Errors
     /// One text names all of them.
     pub fn refuse(&self, violations: &[Violation]) -> Result<(), ApiError> {
-        validate::refuse(violations)
-            .map_err(|error| ApiError::new(self.invalid, json::shortened(error.message())))
+        validate::refuse(violations).map_err(|error| {
+            ApiError::new(self.invalid, validate::excerpt(error.message().to_owned()))
+        })
     }
 
     /// Returns the response of a success.

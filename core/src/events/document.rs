@@ -203,7 +203,7 @@ impl DeadLetter {
         struct Failure {
             error_message: String,
         }
-        let message = match serde_json::from_slice::<Failure>(response) {
+        let message = match crate::json::from_slice::<Failure>(response) {
             Ok(failure) => failure.error_message,
             // A runtime may report a failure in any form.
             Err(_) => String::from_utf8_lossy(response).into_owned(),

@@ -190,7 +190,7 @@ fn unreadable(what: &'static str, reason: impl Into<String>) -> ManifestError {
 /// it.
 pub fn read(bytes: &[u8]) -> Result<Document, ManifestError> {
     let wire: WireDocument =
-        serde_json::from_slice(bytes).map_err(|error| unreadable(MANIFEST, error.to_string()))?;
+        crate::json::from_slice(bytes).map_err(|error| unreadable(MANIFEST, error.to_string()))?;
     if wire.schema_version != 2 {
         let text = format!("schema version {}", wire.schema_version);
         return Err(ManifestError::MediaType(text));
@@ -300,7 +300,7 @@ pub fn read_file(
     architecture: &str,
 ) -> Result<ImageFile, ManifestError> {
     let wire: WireFile =
-        serde_json::from_slice(bytes).map_err(|error| unreadable(CONFIG, error.to_string()))?;
+        crate::json::from_slice(bytes).map_err(|error| unreadable(CONFIG, error.to_string()))?;
     if wire.platform.os != "linux" || wire.platform.architecture != architecture {
         return Err(ManifestError::Platform {
             wanted: architecture.to_owned(),

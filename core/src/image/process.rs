@@ -39,7 +39,7 @@ impl Overrides {
     /// unreadable ones count as absent.
     pub fn of(config: &FunctionConfig) -> Self {
         let text = config.kept.get(IMAGE_CONFIG);
-        text.and_then(|text| serde_json::from_str(text).ok())
+        text.and_then(|text| crate::json::from_str(text).ok())
             .unwrap_or_default()
     }
 

@@ -57,7 +57,7 @@ impl LoggingConfig {
     /// that the function still runs.
     pub fn of(config: &FunctionConfig) -> Self {
         let kept = config.kept.get("LoggingConfig");
-        let kept = kept.and_then(|text| serde_json::from_str::<Kept>(text).ok());
+        let kept = kept.and_then(|text| crate::json::from_str::<Kept>(text).ok());
         let Some(kept) = kept else {
             return Self::default();
         };

@@ -42,7 +42,7 @@ pub struct Members(BTreeMap<String, String>);
 impl Members {
     /// Returns a member. A member that is absent or has another type counts as not sent.
     pub fn get<T: DeserializeOwned>(&self, name: &str) -> Option<T> {
-        serde_json::from_str(self.0.get(name)?).ok()
+        crate::json::from_str(self.0.get(name)?).ok()
     }
 
     /// Whether a member is present.

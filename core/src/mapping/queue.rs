@@ -204,8 +204,8 @@ impl QueueMessage {
         if filters.is_empty() {
             return true;
         }
-        let mut record: Value = serde_json::from_str(record).unwrap_or_default();
-        let body: Result<Value, _> = serde_json::from_str(&self.body);
+        let mut record: Value = crate::json::from_str(record).unwrap_or_default();
+        let body: Result<Value, _> = crate::json::from_str(&self.body);
         let text = body.is_err().then_some("body");
         if let Ok(body @ Value::Object(_)) = body {
             record["body"] = body;
@@ -282,7 +282,7 @@ pub fn failed<'a>(response: &[u8], ids: &BTreeSet<&'a str>) -> BTreeSet<&'a str>
     let all = || ids.clone();
     let response: Value = match response {
         b"" => Value::Null,
-        text => match serde_json::from_slice(text) {
+        text => match crate::json::from_slice(text) {
             Ok(response) => response,
             Err(_) => return all(),
         },

@@ -116,7 +116,7 @@ impl RabbitRules {
         let record = message.value();
         let passes = self.filters.is_empty() || {
             let mut seen = record.clone();
-            let data = serde_json::from_slice::<Value>(&message.data);
+            let data = crate::json::from_slice::<Value>(&message.data);
             let is_text = data.is_err();
             if let Ok(data) = data {
                 seen["data"] = data;

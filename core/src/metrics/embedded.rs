@@ -57,7 +57,7 @@ pub fn is_name(text: &str, max: usize) -> bool {
 /// Returns the metrics of a log line. A line that breaks the format has none.
 pub fn read(line: &[u8]) -> Vec<Point> {
     let document = document(line).unwrap_or_default();
-    let Ok(members) = serde_json::from_slice::<Map<String, Value>>(document) else {
+    let Ok(members) = crate::json::from_slice::<Map<String, Value>>(document) else {
         return Vec::new();
     };
     let metadata = members.get("_aws").cloned().unwrap_or_default();

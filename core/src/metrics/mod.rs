@@ -48,7 +48,7 @@ impl Metric {
         Some(Self {
             namespace: namespace.to_owned(),
             name: name.to_owned(),
-            dimensions: serde_json::from_str(dimensions).ok()?,
+            dimensions: crate::json::from_str(dimensions).ok()?,
         })
     }
 }

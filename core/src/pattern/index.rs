@@ -1,7 +1,7 @@
 //! The index of patterns. Most patterns name a text that a matching event must have in some field.
 //! So an event is compared with those patterns alone whose text it has.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 
@@ -50,14 +50,17 @@ impl Index {
 
     /// Returns the numbers of the patterns that may match an event, in their order.
     pub fn candidates(&self, event: &Event<'_>) -> Vec<usize> {
+        let mut signs = BTreeSet::new();
+        self.find(&event.value, &mut String::new(), &mut signs);
         let mut found = self.others.clone();
-        self.find(&event.0, &mut String::new(), &mut found);
+        found.extend(signs.into_iter().flat_map(|sign| &self.by_sign[sign]));
         found.sort_unstable();
         found.dedup();
         found
     }
 
-    fn find(&self, value: &Value, path: &mut String, found: &mut Vec<usize>) {
+    /// Collects the known signs of a value. A set, because a list may repeat a sign many times.
+    fn find<'s>(&'s self, value: &Value, path: &mut String, found: &mut BTreeSet<&'s Sign>) {
         // Copies of a very long path for each of its values would take seconds.
         if path.len() > self.longest {
             return;
@@ -81,7 +84,7 @@ impl Index {
                 let text = value.as_str().map(str::to_owned);
                 let text = text.map(|text| (path.clone(), Some(text)));
                 for sign in text.into_iter().chain([(path.clone(), None)]) {
-                    found.extend(self.by_sign.get(&sign).into_iter().flatten());
+                    found.extend(self.by_sign.get_key_value(&sign).map(|(sign, _)| sign));
                 }
             }
         }

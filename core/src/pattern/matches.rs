@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 
+use hearth_bounded::{Allowance, LimitExceeded};
 use serde_json::{Map, Value};
 
 use super::{Condition, Order, Pattern, Test, Text};
@@ -9,18 +10,33 @@ use super::{Condition, Order, Pattern, Test, Text};
 /// Most dots that stand for objects on the way to a value. Patterns have fewer. The limit is ours,
 /// and bounds the recursion.
 const DOTS_MAX: usize = 64;
+/// Most objects that the dots of a whole event become. Each takes 700 bytes. The limit is ours.
+const DOTTED_OBJECTS_MAX: usize = 8_192;
+/// Most steps of one pattern for an event, and of all patterns. A step compares a value or 16 bytes
+/// of a text. A pattern that needs more does not match. The limits are ours.
+const PATTERN_WORK_MAX: usize = 2_000_000;
+const EVENT_WORK_MAX: usize = 20_000_000;
+const STEP_BYTES: usize = 16;
+
+type Matched = Result<bool, LimitExceeded>;
 
 /// An event in the form that patterns compare. A dot in the name of a field stands for an object
 /// inside an object, as in patterns.
-#[derive(Clone, Debug)]
-pub struct Event<'a>(pub(super) Cow<'a, Value>);
+#[derive(Debug)]
+pub struct Event<'a> {
+    pub(super) value: Cow<'a, Value>,
+    work: Allowance,
+}
 
 impl<'a> From<&'a Value> for Event<'a> {
     fn from(event: &'a Value) -> Self {
-        match has_dots(event) {
-            true => Self(Cow::Owned(without_dots(event, DOTS_MAX))),
-            false => Self(Cow::Borrowed(event)),
-        }
+        let mut objects = DOTTED_OBJECTS_MAX;
+        let value = match has_dots(event) {
+            true => Cow::Owned(without_dots(event, DOTS_MAX, &mut objects)),
+            false => Cow::Borrowed(event),
+        };
+        let work = Allowance::new(EVENT_WORK_MAX);
+        Self { value, work }
     }
 }
 
@@ -35,20 +51,22 @@ fn has_dots(value: &Value) -> bool {
 }
 
 /// Makes objects of the dots in names. `left` is the number of dots that may become objects. A name
-/// with more dots stays as it is, and no pattern has it.
-fn without_dots(value: &Value, left: usize) -> Value {
+/// with more dots stays as it is, and no pattern has it. `objects` is the same for the whole event.
+fn without_dots(value: &Value, left: usize, objects: &mut usize) -> Value {
     match value {
         Value::Object(fields) => {
             let mut all = Map::new();
             for (name, value) in fields {
                 let dots = name.matches('.').count();
-                let (parts, left) = match left.checked_sub(dots) {
+                let (parts, left) = match left.checked_sub(dots).filter(|_| dots <= *objects) {
                     Some(left) => (dots + 1, left),
                     None => (1, left),
                 };
+                *objects -= parts - 1;
                 let mut names = name.rsplitn(parts, '.');
                 let last = names.next().unwrap_or_default();
-                let mut inner = Map::from_iter([(last.to_owned(), without_dots(value, left))]);
+                let mut inner =
+                    Map::from_iter([(last.to_owned(), without_dots(value, left, objects))]);
                 for name in names {
                     inner = Map::from_iter([(name.to_owned(), Value::Object(inner))]);
                 }
@@ -56,7 +74,10 @@ fn without_dots(value: &Value, left: usize) -> Value {
             }
             Value::Object(all)
         }
-        Value::Array(values) => values.iter().map(|one| without_dots(one, left)).collect(),
+        Value::Array(values) => values
+            .iter()
+            .map(|one| without_dots(one, left, objects))
+            .collect(),
         value => value.clone(),
     }
 }
@@ -73,44 +94,76 @@ fn merge(into: &mut Map<String, Value>, from: Map<String, Value>) {
 impl Pattern {
     /// Whether an event matches.
     pub fn matches(&self, event: &Event<'_>) -> bool {
-        all(&self.0, &event.0, None)
+        self.evaluate(event, None)
     }
 
     /// Whether an event matches that has a text in the field `text`. A condition for fields inside
     /// of that text is never met, even if it asks for a missing field.
     pub fn matches_with_text(&self, event: &Event<'_>, text: &str) -> bool {
-        all(&self.0, &event.0, Some(text))
+        self.evaluate(event, Some(text))
+    }
+
+    fn evaluate(&self, event: &Event<'_>, text: Option<&str>) -> bool {
+        let granted = event.work.left().min(PATTERN_WORK_MAX);
+        let work = Allowance::new(granted);
+        let matched = all(&self.0, &event.value, text, &work);
+        event.work.spend(granted - work.left()).is_ok() && matched == Ok(true)
     }
 }
 
-fn all(conditions: &[Condition], event: &Value, text: Option<&str>) -> bool {
-    conditions.iter().all(|condition| match condition {
-        Condition::Any(choices) => choices.iter().any(|choice| all(choice, event, text)),
-        Condition::Field(name, tests) => tests.iter().any(|test| passes(event.get(name), test)),
-        Condition::Inside(name, _) if text == Some(name.as_str()) => false,
-        Condition::Inside(name, inner) => match event.get(name) {
-            Some(Value::Array(values)) => values.iter().any(|one| all(inner, one, None)),
-            // A missing field has no fields inside. A pattern may ask for exactly that.
-            field => all(inner, field.unwrap_or(&Value::Null), None),
-        },
-    })
+/// Whether any item passes a test that may exceed the limit.
+fn any<T>(items: &[T], passes: impl Fn(&T) -> Matched) -> Matched {
+    let mut results = items.iter().map(passes);
+    results.find(|one| *one != Ok(false)).unwrap_or(Ok(false))
+}
+
+fn all(conditions: &[Condition], event: &Value, text: Option<&str>, work: &Allowance) -> Matched {
+    let holds = |condition: &Condition| {
+        work.spend(1)?;
+        match condition {
+            Condition::Any(choices) => any(choices, |choice| all(choice, event, text, work)),
+            Condition::Field(name, tests) => {
+                let field = event.get(name);
+                any(tests, |test| passes(field, test, work))
+            }
+            Condition::Inside(name, _) if text == Some(name.as_str()) => Ok(false),
+            Condition::Inside(name, inner) => match event.get(name) {
+                Some(Value::Array(values)) => any(values, |one| all(inner, one, None, work)),
+                // A missing field has no fields inside. A pattern may ask for exactly that.
+                field => all(inner, field.unwrap_or(&Value::Null), None, work),
+            },
+        }
+    };
+    let mut results = conditions.iter().map(holds);
+    results.find(|one| *one != Ok(true)).unwrap_or(Ok(true))
 }
 
 /// Whether a field passes a test. For a list, one value is enough.
-fn passes(field: Option<&Value>, test: &Test) -> bool {
+fn passes(field: Option<&Value>, test: &Test, work: &Allowance) -> Matched {
+    work.spend(1)?;
     match (field, test) {
-        (field, Test::Exists(wanted)) => *wanted == field.is_some_and(is_leaf),
-        (Some(Value::Array(values)), test) => values.iter().any(|one| passes(Some(one), test)),
-        (Some(value), test) => is(value, test),
-        (None, _) => false,
+        (None, test) => Ok(*test == Test::Exists(false)),
+        (Some(value), Test::Exists(wanted)) => Ok(*wanted == is_leaf(value, work)?),
+        (Some(Value::Array(values)), test) => any(values, |one| passes(Some(one), test, work)),
+        (Some(value), test) => {
+            let reading = value.as_str().map_or(0, str::len) / STEP_BYTES;
+            work.spend(match test {
+                Test::Text(text) => text.work(reading),
+                Test::NoText(texts) => texts.iter().map(|text| text.work(reading)).sum(),
+                Test::NoneOf(values) => values.len(),
+                _ => 0,
+            })?;
+            Ok(is(value, test))
+        }
     }
 }
 
 /// Whether a field has a value. Objects and empty lists have none.
-fn is_leaf(value: &Value) -> bool {
+fn is_leaf(value: &Value, work: &Allowance) -> Matched {
+    work.spend(1)?;
     match value {
-        Value::Array(values) => values.iter().any(is_leaf),
-        value => !value.is_object(),
+        Value::Array(values) => any(values, |one| is_leaf(one, work)),
+        value => Ok(!value.is_object()),
     }
 }
 
@@ -157,6 +210,14 @@ impl Order {
 }
 
 impl Text {
+    /// Returns the steps of this test, given the steps of reading the whole text.
+    fn work(&self, reading: usize) -> usize {
+        match self {
+            Self::Prefix(_) | Self::Suffix(_) => 1,
+            _ => 2 + reading,
+        }
+    }
+
     fn is(&self, text: &str) -> bool {
         match self {
             Self::Prefix(of) => text.starts_with(of),

@@ -9,6 +9,9 @@ use super::{Block, Condition, Order, Pattern, Test, Text, Wildcard};
 /// Greatest depth of a pattern. The limit is ours, and bounds the recursion.
 const DEPTH_MAX: usize = 64;
 
+/// The most dots of a pattern, each of which may stand for an object. The limit is ours.
+const DOTS_MAX: usize = 32_768;
+
 /// The reason why a text is no pattern.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 #[error("Event pattern is not valid. Reason: {0}")]
@@ -26,7 +29,10 @@ impl Pattern {
     /// # Errors
     /// The text is no JSON or breaks a rule of the language.
     pub fn read(text: &str) -> Result<Self, Invalid> {
-        match serde_json::from_str(text) {
+        if text.matches('.').count() > DOTS_MAX {
+            return wrong("The pattern has too many levels");
+        }
+        match crate::json::from_str(text) {
             Ok(Value::Object(fields)) => conditions(&fields, DEPTH_MAX).map(Self),
             Ok(_) => wrong("Filter is not an object"),
             Err(error) => wrong(error.to_string()),

@@ -243,3 +243,12 @@ fn an_event_is_compared_with_the_patterns_that_may_match_it_alone() {
         );
     }
 }
+
+#[test]
+fn a_pattern_that_needs_too_much_work_does_not_match() {
+    let wanted: Vec<u32> = (1..2_000).chain([0]).collect();
+    let pattern = Pattern::read(&serde_json::json!({ "a": wanted }).to_string()).unwrap();
+    let event = |length| serde_json::json!({ "a": vec![0; length] });
+    assert!(pattern.matches(&Event::from(&event(100))));
+    assert!(!pattern.matches(&Event::from(&event(100_000))));
+}

@@ -1,16 +1,16 @@
 //! Texts with wildcards: `*` stands for any text, and `\*` for an asterisk.
 
+use std::collections::BTreeMap;
+
+use hearth_bounded::wildcard::{self, Token};
+
 /// The number of wildcards before the same character from which AWS refuses a pattern as too
 /// complex. AWS does not publish its rule.
 const ALIKE_MAX: usize = 4;
 
 /// A text with wildcards.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Wildcard {
-    first: String,
-    /// The texts after each wildcard.
-    rest: Vec<String>,
-}
+pub(super) struct Wildcard(Vec<Token<'static>>);
 
 impl Wildcard {
     /// Reads a text with wildcards.
@@ -41,37 +41,21 @@ impl Wildcard {
                 last.push(part);
             }
         }
-        let first = parts.remove(0);
-        let follows = |one: &String| one.chars().next();
-        let is_complex = parts.iter().filter_map(follows).any(|next| {
-            let alike = parts.iter().filter(|part| follows(part) == Some(next));
-            alike.count() > ALIKE_MAX
-        });
-        if is_complex {
+        let mut counts: BTreeMap<char, usize> = BTreeMap::new();
+        for next in parts.iter().skip(1).filter_map(|part| part.chars().next()) {
+            *counts.entry(next).or_default() += 1;
+        }
+        if counts.values().any(|count| *count > ALIKE_MAX) {
             return Err(
                 "Rule is too complex - try using fewer wildcard characters or fewer repeating \
                  character sequences after a wildcard character"
                     .to_owned(),
             );
         }
-        Ok(Self { first, rest: parts })
+        Ok(Self(wildcard::between(parts)))
     }
 
-    /// Whether a text matches. A part between two wildcards is searched from the left, which finds
-    /// a match if there is one.
     pub(super) fn matches(&self, text: &str) -> bool {
-        let Some((last, between)) = self.rest.split_last() else {
-            return text == self.first;
-        };
-        let Some(mut text) = text.strip_prefix(self.first.as_str()) else {
-            return false;
-        };
-        for part in between {
-            match text.split_once(part.as_str()) {
-                Some((_, after)) => text = after,
-                None => return false,
-            }
-        }
-        text.ends_with(last.as_str())
+        wildcard::matches(&self.0, text)
     }
 }

@@ -11,7 +11,7 @@ use serde::de::{Deserialize, Deserializer, Error, MapAccess, SeqAccess, Visitor}
 /// repeated key and its place. Source:
 /// <https://docs.aws.amazon.com/IAM/latest/UserGuide/reference_policies_grammar.html>
 pub(super) fn check(text: &str) -> Result<(), String> {
-    let read = serde_json::from_str::<Distinct>(text);
+    let read = crate::json::from_str::<Distinct>(text);
     read.map(drop).map_err(|error| error.to_string())
 }
 

@@ -21,7 +21,7 @@ impl Policy {
     /// Reads a document that a user wrote for the function, version or alias of this ARN.
     pub fn parse(text: &str, resource: &str) -> Result<Self> {
         let invalid = |why: String| Error::new(ErrorCode::InvalidParameterValue, why);
-        let policy: Self = serde_json::from_str(text)
+        let policy: Self = crate::json::from_str(text)
             .map_err(|error| invalid(format!("The policy document is invalid: {error}")))?;
         policy
             .check_new(text)
@@ -141,7 +141,7 @@ impl Policy {
 
     /// Reads a document that a user wrote for the bucket of this ARN and its objects.
     pub fn of_bucket(text: &str, bucket: &str) -> Result<Self> {
-        let members: serde_json::Map<String, serde_json::Value> = serde_json::from_str(text)
+        let members: serde_json::Map<String, serde_json::Value> = crate::json::from_str(text)
             .map_err(|_| malformed("Policies must be valid JSON and the first byte must be '{'"))?;
         if !members.contains_key("Statement") {
             return Err(malformed("Missing required field Statement"));
@@ -172,7 +172,7 @@ impl Policy {
 
     /// Reads a document, with the checks that all kinds share.
     fn read(text: &str) -> Result<Self> {
-        let value: serde_json::Value = serde_json::from_str(text)
+        let value: serde_json::Value = crate::json::from_str(text)
             .map_err(|_| malformed("This policy contains invalid Json"))?;
         let policy: Self =
             serde_json::from_value(value).map_err(|_| malformed("Syntax errors in policy."))?;

@@ -287,6 +287,9 @@ impl Policy {
 
     /// Returns the policy's answer to a request.
     pub fn said(&self, request: &Request<'_>) -> Said {
+        if pattern::is_oversized(request) {
+            return Said::Deny;
+        }
         let has_variables = self.version == LANGUAGE;
         let said = self.statement.iter().map(|statement| {
             let reach = statement.reach(request, has_variables);

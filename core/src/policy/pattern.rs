@@ -1,118 +1,123 @@
 //! Text with wildcards and variables: `arn:aws:s3:::b/${aws:username}/*`.
 
+use std::borrow::Cow;
+
+use hearth_bounded::wildcard::{self, Token};
+
 use super::Request;
 
-/// One character of a pattern.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Glyph {
-    /// Any text.
-    Any,
-    /// Any one character.
-    One,
-    /// This character.
-    Is(char),
-}
+/// The longest resource or value of a condition key, and the most bytes of all values. Ours: ARNs
+/// have at most 2,048 characters. Each pattern of a policy may have to read all of them.
+const VALUE_MAX_BYTES: usize = 16 << 10;
+const VALUES_MAX_BYTES: usize = 256 << 10;
+/// The bytes that each value counts for besides its text, which limits their number.
+const VALUE_BYTES: usize = 32;
 
 /// A pattern after its variables were replaced by their values.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Pattern(Vec<Glyph>);
+pub(super) struct Pattern<'a>(Vec<Token<'a>>);
 
 /// Whether a text matches a pattern, in which `*` stands for any text and `?` for any character.
 pub fn is_like(pattern: &str, text: &str) -> bool {
-    Pattern(pattern.chars().map(glyph).collect()).matches(text)
+    // This also limits the tokens of a long pattern by the length of the text.
+    let mut needed = pattern.bytes().filter(|byte| *byte != b'*');
+    if needed.nth(text.len()).is_some() {
+        return false;
+    }
+    let mut tokens = Vec::new();
+    wildcard::tokenize(pattern, &mut tokens);
+    wildcard::matches(&tokens, text)
 }
 
-impl Pattern {
+/// Whether a request is too large to be compared with patterns. Every policy denies such a request.
+pub(super) fn is_oversized(request: &Request<'_>) -> bool {
+    let lengths = || request.context.iter().map(|(_, value)| value.len());
+    request.resource.len() > VALUE_MAX_BYTES
+        || lengths().any(|length| length > VALUE_MAX_BYTES)
+        || lengths().map(|length| VALUE_BYTES + length).sum::<usize>() > VALUES_MAX_BYTES
+}
+
+impl<'a> Pattern<'a> {
     /// Makes a pattern with wildcards. Variables are replaced by their values if `has_variables`.
     /// Returns `None` if the request has no value for one of them: "the value is effectively null",
     /// and matches nothing.
-    pub(super) fn new(text: &str, request: &Request<'_>, has_variables: bool) -> Option<Self> {
-        Self::read(text, request, has_variables, glyph)
+    pub(super) fn new(text: &'a str, request: &Request<'a>, has_variables: bool) -> Option<Self> {
+        Self::read(text, request, has_variables, wildcard::tokenize)
     }
 
     /// Does the same as [`Self::new`], without wildcards.
-    pub(super) fn exact(text: &str, request: &Request<'_>, has_variables: bool) -> Option<Self> {
-        Self::read(text, request, has_variables, Glyph::Is)
+    pub(super) fn exact(text: &'a str, request: &Request<'a>, has_variables: bool) -> Option<Self> {
+        Self::read(text, request, has_variables, literal)
     }
 
     /// Makes the pattern of an action, for a comparison in lower case.
-    pub(super) fn of_action(text: &str) -> Self {
-        Self(text.to_ascii_lowercase().chars().map(glyph).collect())
+    pub(super) fn of_action(text: &'a str) -> Self {
+        let mut tokens = Vec::new();
+        wildcard::tokenize(text, &mut tokens);
+        Self(tokens).in_lower_case()
     }
 
     /// Returns the pattern in lower case. Only ASCII letters change.
-    pub(super) fn in_lower_case(self) -> Self {
-        let lower = |glyph| match glyph {
-            Glyph::Is(c) => Glyph::Is(c.to_ascii_lowercase()),
-            Glyph::Any | Glyph::One => glyph,
-        };
-        Self(self.0.into_iter().map(lower).collect())
+    pub(super) fn in_lower_case(mut self) -> Self {
+        for token in &mut self.0 {
+            if let Token::Literal(text) = token {
+                text.to_mut().make_ascii_lowercase();
+            }
+        }
+        self
     }
 
     fn read(
-        text: &str,
-        request: &Request<'_>,
+        text: &'a str,
+        request: &Request<'a>,
         has_variables: bool,
-        glyph: fn(char) -> Glyph,
+        tokenize: fn(&'a str, &mut Vec<Token<'a>>),
     ) -> Option<Self> {
-        let mut glyphs = Vec::new();
-        let mut rest = text;
-        while let Some((before, after)) = rest.split_once("${").filter(|_| has_variables) {
+        let (mut tokens, mut rest, mut inserted) = (Vec::new(), text, 0);
+        while has_variables && let Some((before, after)) = rest.split_once("${") {
             let (name, behind) = after.split_once('}')?;
-            glyphs.extend(before.chars().map(glyph));
-            glyphs.extend(value(name, request)?.chars().map(Glyph::Is));
+            tokenize(before, &mut tokens);
+            let value = value(name, request)?;
+            // Beyond this length the pattern matches no value, with or without further text.
+            if inserted <= VALUE_MAX_BYTES {
+                inserted += value.len();
+                literal(value, &mut tokens);
+            }
             rest = behind;
         }
-        glyphs.extend(rest.chars().map(glyph));
-        Some(Self(glyphs))
+        tokenize(rest, &mut tokens);
+        Some(Self(tokens))
     }
 
     /// Returns the parts of the pattern between colons, at most `parts`. The last part holds the
     /// whole rest.
-    pub(super) fn parts(&self, parts: usize) -> Vec<Self> {
-        let split = self.0.splitn(parts, |glyph| *glyph == Glyph::Is(':'));
-        split.map(|part| Self(part.to_vec())).collect()
+    pub(super) fn parts(&self, parts: usize) -> Vec<Pattern<'_>> {
+        let (mut done, mut part) = (Vec::new(), Vec::new());
+        for token in &self.0 {
+            let Token::Literal(text) = token else {
+                part.push(token.clone());
+                continue;
+            };
+            for (at, piece) in text.splitn(parts - done.len(), ':').enumerate() {
+                if at > 0 {
+                    done.push(Pattern(std::mem::take(&mut part)));
+                }
+                literal(piece, &mut part);
+            }
+        }
+        done.push(Pattern(part));
+        done
     }
 
     /// Whether the whole text matches the pattern.
     pub(super) fn matches(&self, text: &str) -> bool {
-        let (pattern, text) = (&self.0, text.chars().collect::<Vec<char>>());
-        let (mut p, mut t) = (0, 0);
-        // The position of the last star, and the end of the text that it has taken.
-        let mut star: Option<(usize, usize)> = None;
-        while t < text.len() {
-            match pattern.get(p) {
-                Some(Glyph::Any) => {
-                    star = Some((p, t));
-                    p += 1;
-                }
-                Some(Glyph::One) => {
-                    p += 1;
-                    t += 1;
-                }
-                Some(Glyph::Is(c)) if *c == text[t] => {
-                    p += 1;
-                    t += 1;
-                }
-                Some(Glyph::Is(_)) | None => {
-                    let Some((at, taken)) = star else {
-                        return false;
-                    };
-                    star = Some((at, taken + 1));
-                    p = at + 1;
-                    t = taken + 1;
-                }
-            }
-        }
-        pattern[p..].iter().all(|glyph| *glyph == Glyph::Any)
+        wildcard::matches(&self.0, text)
     }
 }
 
-fn glyph(c: char) -> Glyph {
-    match c {
-        '*' => Glyph::Any,
-        '?' => Glyph::One,
-        c => Glyph::Is(c),
+fn literal<'a>(text: &'a str, tokens: &mut Vec<Token<'a>>) {
+    if !text.is_empty() {
+        tokens.push(Token::Literal(Cow::Borrowed(text)));
     }
 }
 
@@ -133,4 +138,26 @@ fn value<'a>(name: &'a str, request: &Request<'a>) -> Option<&'a str> {
         None => (name, None),
     };
     request.variable(name).or(default)
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::policy::{Policy, Request, Said};
+
+    #[test]
+    fn an_oversized_request_is_denied_without_matching() {
+        let text = r#"{"Version":"2012-10-17","Statement":{"Effect":"Allow","Action":"*","Resource":"*"}}"#;
+        let (policy, long) = (Policy::of_identity(text).unwrap(), "a".repeat(1 << 20));
+        let said = |resource, value| {
+            let mut request = Request::NONE;
+            let context = [("key", value)];
+            (request.resource, request.context) = (resource, &context);
+            policy.said(&request)
+        };
+        assert_eq!(said("a", "a"), Said::Allow);
+        assert_eq!(
+            (said(&long, "a"), said("a", &long)),
+            (Said::Deny, Said::Deny)
+        );
+    }
 }

@@ -128,7 +128,7 @@ impl VpcConfig {
 
     /// Reads the member. Returns `None` for a function outside of a VPC.
     pub fn of(kept: &BTreeMap<String, String>) -> Option<Self> {
-        let mut config: Self = serde_json::from_str(kept.get(Self::MEMBER)?).ok()?;
+        let mut config: Self = crate::json::from_str(kept.get(Self::MEMBER)?).ok()?;
         config.security_group_ids.sort();
         config.security_group_ids.dedup();
         (!config.subnet_ids.is_empty()).then_some(config)

@@ -41,7 +41,7 @@ impl DurableTerms {
     /// Returns the limits of a durable function. `None`: the function is not durable.
     pub(crate) fn of(config: &FunctionConfig) -> Option<Self> {
         let sent = config.kept.get(DURABLE_CONFIG)?;
-        Some(serde_json::from_str(sent).unwrap_or_default())
+        Some(hearth_core::json::from_str(sent).unwrap_or_default())
     }
 }
 

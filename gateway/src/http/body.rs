@@ -10,9 +10,12 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use flate2::read::MultiGzDecoder;
 use hearth_aws_protocol::ApiError;
+use hearth_aws_protocol::model::Model;
+use hearth_core::bounded::memory_limit;
 use hearth_routing::{Budget, Share};
 use http::HeaderMap;
 use http::header::CONTENT_ENCODING;
+use http::request::Parts;
 use http_body_util::BodyExt;
 use hyper::body::{Body, Incoming};
 
@@ -22,6 +25,10 @@ const DRAIN_MAX_BYTES: u64 = 80 << 20;
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 /// A client that is silent for this long waits for the answer, or has left.
 const DRAIN_IDLE: Duration = Duration::from_millis(200);
+
+/// The most bytes by which a compressed body may grow. PutMetricData is the operation that SDKs
+/// compress, and its largest input has about 3 MB.
+const INFLATION_MAX_BYTES: usize = 3 << 20;
 
 /// The limits of one body.
 #[derive(Clone, Copy, Debug)]
@@ -173,6 +180,7 @@ pub(super) fn content(
     {
         return Ok(sent);
     }
+    let max_bytes = max_bytes.min(sent.len() + INFLATION_MAX_BYTES);
     let (mut content, memory) = (Vec::new(), memory.empty_share());
     let mut unpacked = MultiGzDecoder::new(&sent[..]).take(max_bytes as u64 + 1);
     let read = unpacked.read_to_end(&mut content);
@@ -183,6 +191,24 @@ pub(super) fn content(
     match memory.grow(content.len()) {
         true => Ok(counted(memory, content.into())),
         false => Err(BodyError::NoMemory),
+    }
+}
+
+/// Charges the parsed form of a body to the budget before it is parsed. The charge lasts as long as
+/// the returned bytes. `sent_bytes` is the length before decompression, which sets the limit.
+pub(super) fn reserve_parsed(
+    (model, parts): (&Model, &Parts),
+    content: Bytes,
+    sent_bytes: usize,
+    memory: &Arc<Budget>,
+) -> Result<Bytes, ApiError> {
+    let size = model.parsed_size(parts, &content);
+    if size + content.len().saturating_sub(sent_bytes) > memory_limit(sent_bytes) {
+        return Err(ApiError::too_many_values());
+    }
+    match memory.take(size) {
+        Some(share) => Ok(counted(share, content)),
+        None => Err(BodyError::NoMemory.answer(String::new())),
     }
 }
 

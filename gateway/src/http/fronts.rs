@@ -23,10 +23,6 @@ use super::{domains, invoke, origin, sockets, trace, url};
 use crate::app::App;
 use crate::platform;
 
-/// The largest body: "Payload size: 10 MB".
-/// <https://docs.aws.amazon.com/apigateway/latest/developerguide/limits.html>
-const BODY_MAX_BYTES: usize = 10 << 20;
-
 /// Returns the service with the address of a request, and the address's owner. A request that is signed
 /// for another service is never one for an API, whatever domains accounts have.
 pub(super) fn of<'a>(app: &'a App, parts: &mut Parts) -> Option<(&'a Arc<Service>, AccountId)> {
@@ -108,7 +104,7 @@ pub(super) async fn handle(
     trace::ensure_trace_id(&mut parts.headers, &app.seams);
     let asks_first = parts.headers.contains_key(EXPECT);
     let limits = Limits {
-        max_bytes: BODY_MAX_BYTES,
+        max_bytes: front.body_max_bytes,
         idle: app.options.body_idle_timeout.0,
         total: app.options.body_timeout.0,
     };

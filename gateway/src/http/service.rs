@@ -376,6 +376,8 @@ async fn answer(
         };
         let service = app.services.named("lambda");
         let service = service.ok_or_else(|| ApiError::internal_failure("no Lambda"))?;
+        let sent_bytes = sent.len();
+        let sent = body::reserve_parsed((service.model, &parts), sent, sent_bytes, client.memory)?;
         let answer = services::answer(app, service, Ok(route), (caller, asked), (&parts, &sent));
         return Ok(Box::pin(answer).await?);
     }

@@ -52,18 +52,14 @@ pub(super) async fn handle(
     let asked = (service.model.name, client, REQUEST_MAX_BYTES);
     let read = signed::read(app, asked, parts, body).await;
     let read = match read {
+        Ok((caller, sent)) => match content(service.model, parts, sent, client) {
+            Ok(content) => Ok((caller, content)),
+            Err(error) => Err(Refused {
+                error,
+                must_close: false,
+            }),
+        },
         Err(refused) => Err(refused),
-        Ok((caller, sent)) => {
-            match body::content(&parts.headers, sent, REQUEST_MAX_BYTES, client.memory) {
-                Ok(content) => Ok((caller, content)),
-                Err(error) => Err(Refused {
-                    error: error.answer(format!(
-                        "Request must be smaller than {REQUEST_MAX_BYTES} bytes"
-                    )),
-                    must_close: false,
-                }),
-            }
-        }
     };
     let (response, must_close) = match read {
         Ok((caller, sent)) => {
@@ -99,6 +95,23 @@ pub(super) async fn handle(
         response,
         must_close,
     }
+}
+
+/// Decompresses a body, and charges its parsed form to the client's memory.
+fn content(
+    model: &Model,
+    parts: &Parts,
+    sent: Bytes,
+    client: Client<'_>,
+) -> Result<Bytes, ApiError> {
+    let sent_bytes = sent.len();
+    let content = body::content(&parts.headers, sent, REQUEST_MAX_BYTES, client.memory);
+    let content = content.map_err(|error| {
+        error.answer(format!(
+            "Request must be smaller than {REQUEST_MAX_BYTES} bytes"
+        ))
+    })?;
+    body::reserve_parsed((model, parts), content, sent_bytes, client.memory)
 }
 
 /// Returns the route of a request, if its head names the operation.

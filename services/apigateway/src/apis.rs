@@ -180,7 +180,7 @@ pub(crate) fn checked_policy(cx: &Context, id: &str, policy: &str) -> Result<Val
     }
     let arn = cx.arn("execute-api", id);
     let policy = policy.replace("\"execute-api:/", &format!("\"{arn}/"));
-    let is_policy = serde_json::from_str::<Policy>(&policy).is_ok();
+    let is_policy = hearth_core::json::from_str::<Policy>(&policy).is_ok();
     if !is_policy {
         let text = "Invalid policy document. Please check the policy syntax and ensure that Principals are valid.";
         return Err(bad(text));

@@ -54,7 +54,7 @@ pub(crate) async fn create_model(cx: &Context, input: CreateModelRequest) -> Res
 }
 
 fn check_schema(schema: &str) -> Result<(), Error> {
-    let read = serde_json::from_str::<Value>(schema);
+    let read = hearth_core::json::from_str::<Value>(schema);
     let is_empty = match &read {
         Ok(Value::Object(members)) => members.is_empty(),
         Ok(_) => true,

@@ -11,6 +11,7 @@ use std::sync::LazyLock;
 
 use hearth_aws_protocol::model::Model;
 use hearth_cloudformation::requests::{self, Change, Found, Progress, Refusal, Schema};
+use hearth_core::bounded::{Allowance, json};
 use hearth_kit::{Context, Error, Failure, Service, timestamp};
 use json_patch::Patch;
 use serde_json::{Map, Value};
@@ -88,7 +89,7 @@ fn refused(refusal: Refusal) -> Error {
 
 /// Reads a JSON object.
 fn object(text: &str, member: &str) -> Result<Map<String, Value>, Error> {
-    let parsed = serde_json::from_str(text);
+    let parsed = hearth_core::json::from_str(text);
     parsed.map_err(|error| invalid(format!("{member} is not a JSON object: {error}")))
 }
 
@@ -161,6 +162,26 @@ async fn create_resource(
     })
 }
 
+/// The most levels and bytes of a resource's properties during a patch. The limits are ours.
+const PATCHED_DEPTH_MAX: usize = 64;
+const PATCHED_MAX_BYTES: usize = 4 << 20;
+/// The most bytes that the checks after all operations of a patch may read.
+const PATCH_WORK_MAX_BYTES: usize = 256 << 20;
+
+/// Applies a patch operation by operation, because each `copy` may double the document.
+fn apply(patch: &Patch, state: &mut Value) -> Result<(), Error> {
+    let work = Allowance::new(PATCH_WORK_MAX_BYTES);
+    for operation in patch.0.chunks(1) {
+        json_patch::patch(state, operation)
+            .map_err(|error| invalid(format!("PatchDocument cannot be applied: {error}")))?;
+        let (size, depth) = (json::size_of(state), json::depth_of(state));
+        if size > PATCHED_MAX_BYTES || depth > PATCHED_DEPTH_MAX || work.spend(size).is_err() {
+            return Err(invalid("PatchDocument makes the resource too large."));
+        }
+    }
+    Ok(())
+}
+
 async fn update_resource(
     cx: &Context,
     input: UpdateResourceInput,
@@ -169,12 +190,11 @@ async fn update_resource(
     let identifier = input.identifier.unwrap_or_default();
     let acting = requests::acting(cx, role.as_ref())?;
     let (_, found) = read(&acting, (&kind, "UPDATE"), &identifier).await?;
-    let patch: Patch = serde_json::from_str(&input.patch_document.unwrap_or_default())
+    let patch: Patch = hearth_core::json::from_str(&input.patch_document.unwrap_or_default())
         .map_err(|error| invalid(format!("PatchDocument is not a JSON patch: {error}")))?;
     let before = found.properties.clone();
     let mut state = Value::Object(before.clone());
-    json_patch::patch(&mut state, &patch)
-        .map_err(|error| invalid(format!("PatchDocument cannot be applied: {error}")))?;
+    apply(&patch, &mut state)?;
     let Value::Object(properties) = state else {
         return Err(invalid("The properties of a resource are a JSON object."));
     };

@@ -289,7 +289,7 @@ pub(crate) async fn describe_change_set(
     let (stack, found) = named(cx, input.stack_name.as_deref(), &name).await?;
     let set = found.value;
     let changes = set.changes.load(cx, stack.unique()).await?;
-    let mut changes: Vec<Change> = serde_json::from_str(&changes).unwrap_or_default();
+    let mut changes: Vec<Change> = hearth_core::json::from_str(&changes).unwrap_or_default();
     let has_values = input.include_property_values == Some(true);
     changes.retain(|change| !(has_values && change.is_possible));
     let from = input

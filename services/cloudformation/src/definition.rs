@@ -163,6 +163,7 @@ fn check(
         exports: &BTreeMap::new(),
         is_preview: true,
         conditions: RefCell::default(),
+        output: Default::default(),
     };
     template.check(Types::all(), |condition| {
         scope.holds(Some(condition)).unwrap_or(true)

@@ -13,6 +13,8 @@ const BEGIN: &str = "{{resolve:";
 const END: &str = "}}";
 /// "You can include up to 60 dynamic references in a stack template."
 const REFERENCES_MAX: usize = 60;
+/// The most references of one resource, with repeated ones. Each may insert 64 KB. The limit is ours.
+const RESOURCE_REFERENCES_MAX: usize = 200;
 
 /// Whether a text has a reference to a secret. Plain parameters, `{{resolve:ssm:...}}`, are none.
 pub(crate) fn has_secret(text: &str) -> bool {
@@ -23,8 +25,16 @@ pub(crate) fn has_secret(text: &str) -> bool {
 /// Replaces all references in a value.
 ///
 /// # Errors
-/// A secret or a parameter cannot be read.
-pub(crate) fn resolve(
+/// A secret or a parameter cannot be read, or there are too many references.
+pub(crate) async fn resolve(cx: &Context, value: Value) -> Result<Value, Failure> {
+    if value.to_string().matches(BEGIN).count() > RESOURCE_REFERENCES_MAX {
+        let text = "The resource has too many dynamic references.";
+        return Err(Failure::new("ValidationError", text, 400));
+    }
+    resolve_all(cx, value).await
+}
+
+fn resolve_all(
     cx: &Context,
     value: Value,
 ) -> Pin<Box<dyn Future<Output = Result<Value, Failure>> + Send + '_>> {
@@ -34,14 +44,14 @@ pub(crate) fn resolve(
             Value::Array(items) => {
                 let mut out = Vec::with_capacity(items.len());
                 for item in items {
-                    out.push(resolve(cx, item).await?);
+                    out.push(resolve_all(cx, item).await?);
                 }
                 Ok(Value::Array(out))
             }
             Value::Object(members) => {
                 let mut out = Map::new();
                 for (name, value) in members {
-                    out.insert(name, resolve(cx, value).await?);
+                    out.insert(name, resolve_all(cx, value).await?);
                 }
                 Ok(Value::Object(out))
             }
@@ -107,7 +117,8 @@ async fn read(cx: &Context, reference: &str) -> Result<String, Failure> {
             let Some(key) = part(1) else {
                 return Ok(secret);
             };
-            let members: Map<String, Value> = serde_json::from_str(&secret).unwrap_or_default();
+            let members: Map<String, Value> =
+                hearth_core::json::from_str(&secret).unwrap_or_default();
             let value = members.get(key).map(text);
             value.ok_or_else(|| {
                 let text = format!(

@@ -2,27 +2,25 @@
 //! a collection. Source:
 //! <https://docs.aws.amazon.com/AWSCloudFormation/latest/TemplateReference/intrinsic-function-reference-foreach.html>
 
+use hearth_core::json::{ARRAY_BYTES, ELEMENT_BYTES, OBJECT_BYTES, STRING_BYTES};
 use serde_json::{Map, Value};
 
-use crate::functions::text;
+use crate::functions::{Output, text};
 
 /// The most members that one template may get. The limit is ours.
 const MEMBERS_MAX: usize = 10_000;
-/// The most bytes of text that loops may make. The limit is ours. "The maximum size of a processed
-/// template is 1 MB."
-const BYTES_MAX: usize = 4 << 20;
 
 /// The room that the loops of a template have left.
-struct Room {
+struct Room<'a> {
     members: usize,
-    bytes: usize,
+    output: &'a Output,
 }
 
-impl Room {
+impl Room<'_> {
     fn take(&mut self, members: usize, bytes: usize) -> Result<(), String> {
         let left = self.members.checked_sub(members);
-        let left = left.zip(self.bytes.checked_sub(bytes));
-        (self.members, self.bytes) = left.ok_or("Fn::ForEach makes too large a template")?;
+        let left = left.filter(|_| self.output.reserve(bytes).is_ok());
+        self.members = left.ok_or("Fn::ForEach makes too large a template")?;
         Ok(())
     }
 }
@@ -34,10 +32,11 @@ impl Room {
 pub(crate) fn expand(
     value: &Value,
     items: &dyn Fn(&Value) -> Result<Vec<Value>, String>,
+    output: &Output,
 ) -> Result<Value, String> {
     let mut room = Room {
         members: MEMBERS_MAX,
-        bytes: BYTES_MAX,
+        output,
     };
     at(value, items, &mut room)
 }
@@ -79,6 +78,7 @@ fn repeat(
     let identifier = identifier.as_str().ok_or_else(wrong)?;
     let mut out = Map::new();
     for item in items(collection)? {
+        room.take(0, ELEMENT_BYTES)?;
         let item = text(&item);
         for (name, value) in body {
             room.take(1, 0)?;
@@ -102,7 +102,13 @@ fn replaced(
 ) -> Result<String, String> {
     let (whole, plain) = (format!("${{{identifier}}}"), format!("&{{{identifier}}}"));
     let places = text.matches(&whole).count() + text.matches(&plain).count();
-    room.take(0, text.len() + places * item.len())?;
+    room.take(
+        0,
+        STRING_BYTES + identifier.len() + text.len() + places * item.len(),
+    )?;
+    if places == 0 {
+        return Ok(text.to_owned());
+    }
     let letters: String = item.chars().filter(char::is_ascii_alphanumeric).collect();
     Ok(text.replace(&whole, item).replace(&plain, &letters))
 }
@@ -111,6 +117,7 @@ fn substituted(value: &Value, of: (&str, &str), room: &mut Room) -> Result<Value
     Ok(match value {
         Value::String(text) => replaced(text, of, room)?.into(),
         Value::Array(parts) => {
+            room.take(0, ARRAY_BYTES + parts.len() * ELEMENT_BYTES)?;
             let parts = parts.iter().map(|part| substituted(part, of, room));
             Value::Array(parts.collect::<Result<_, _>>()?)
         }
@@ -121,6 +128,7 @@ fn substituted(value: &Value, of: (&str, &str), room: &mut Room) -> Result<Value
                 room.take(0, item.len())?;
                 return Ok(item.into());
             }
+            room.take(0, OBJECT_BYTES + members.len() * ELEMENT_BYTES)?;
             let mut out = Map::new();
             for (name, value) in members {
                 out.insert(replaced(name, of, room)?, substituted(value, of, room)?);
@@ -144,11 +152,14 @@ mod tests {
             {"Topic&{Name}": {"Properties": {"N": {"Ref": "Name"}, "S": "${Name}.fifo"}}}]}, "x": 1});
         let expected = json!({"Resources": {"Topica": {"Properties": {"N": "a", "S": "a.fifo"}},
             "Topicbc": {"Properties": {"N": "b-c", "S": "b-c.fifo"}}}, "x": 1});
-        assert_eq!(expand(&given, &items), Ok(expected));
-        assert!(expand(&json!({"Fn::ForEach::X": [1]}), &items).is_err());
+        assert_eq!(expand(&given, &items, &Output::default()), Ok(expected));
+        assert!(expand(&json!({"Fn::ForEach::X": [1]}), &items, &Output::default()).is_err());
         // A small template must not take much memory.
         let long = ["x".repeat(100_000)];
         let many = json!({"Fn::ForEach::X": ["N", long, {"A": "${N}".repeat(100_000)}]});
-        assert!(expand(&many, &items).is_err_and(|error| error.contains("too large")));
+        assert!(
+            expand(&many, &items, &Output::default())
+                .is_err_and(|error| error.contains("too large"))
+        );
     }
 }

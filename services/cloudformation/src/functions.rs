@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use hearth_core::bounded::{Allowance, json};
 use serde_json::{Map, Value};
 
 /// The deepest nesting of functions. The limit is ours.
@@ -12,6 +13,33 @@ const DEPTH_MAX: usize = 100;
 
 /// The longest text of `Fn::Sub`, which is the largest template. The limit is ours.
 const TEXT_MAX_BYTES: usize = 1 << 20;
+
+/// The most bytes of all results of functions, loops and includes in one pass over a template. The
+/// limit is ours. "The maximum size of a processed template is 1 MB."
+const OUTPUT_MAX_BYTES: usize = 10 << 20;
+
+/// The memory that the results of a template's functions may still take.
+#[derive(Debug)]
+pub(crate) struct Output(Allowance);
+
+impl Default for Output {
+    fn default() -> Self {
+        Self(Allowance::new(OUTPUT_MAX_BYTES))
+    }
+}
+
+impl Output {
+    /// Charges bytes that are about to be allocated.
+    pub(crate) fn reserve(&self, bytes: usize) -> Result<(), Unresolved> {
+        let spent = self.0.spend(bytes);
+        spent.map_err(|_| wrong("Template error: the results of the functions are too large"))
+    }
+
+    /// Charges a value that exists already.
+    pub(crate) fn add(&self, value: &Value) -> Result<(), Unresolved> {
+        self.reserve(json::size_of(value))
+    }
+}
 
 /// A value, or `None` for `AWS::NoValue`: the member or item is left out.
 type Resolved = Result<Option<Value>, Unresolved>;
@@ -40,6 +68,8 @@ pub(crate) trait Known {
     fn mappings(&self) -> &Map<String, Value>;
     /// Returns the names of the region's zones.
     fn zones(&self) -> Vec<String>;
+    /// Returns the limit on the results, which all functions of the template share.
+    fn output(&self) -> &Output;
 }
 
 pub(crate) fn wrong(text: impl Into<String>) -> Unresolved {
@@ -76,7 +106,18 @@ fn at(value: &Value, known: &dyn Known, left: usize) -> Resolved {
         }
         Value::Object(members) => {
             if let Some((name, argument)) = function(members) {
-                return call(name, argument, known, left);
+                known.output().reserve(1)?;
+                let result = match name {
+                    "Condition" | "Fn::And" | "Fn::Or" | "Fn::Not" | "Fn::Equals" => {
+                        Some(Value::Bool(truth(value, known, left)?))
+                    }
+                    _ => call(name, argument, known, left)?,
+                };
+                // The result of `Fn::If` is a part of the template, or was charged already.
+                if let Some(result) = result.as_ref().filter(|_| name != "Fn::If") {
+                    known.output().add(result)?;
+                }
+                return Ok(result);
             }
             let mut out = Map::new();
             for (name, value) in members {
@@ -120,10 +161,6 @@ fn call(name: &str, argument: &Value, known: &dyn Known, left: usize) -> Resolve
             };
             return at(chosen, known, left);
         }
-        "Condition" | "Fn::And" | "Fn::Or" | "Fn::Not" | "Fn::Equals" => {
-            let condition = Value::Object(Map::from_iter([(name.to_owned(), argument.clone())]));
-            Value::Bool(truth(&condition, known, left)?)
-        }
         "Fn::GetAtt" => attribute(argument, known, left)?,
         "Fn::Sub" => Value::String(substitute(argument, known, left)?),
         "Fn::Join" => {
@@ -133,6 +170,9 @@ fn call(name: &str, argument: &Value, known: &dyn Known, left: usize) -> Resolve
             let items = list(resolved(items)?);
             let separator = text(&resolved(separator)?);
             let items: Vec<String> = items.iter().map(text).collect();
+            known
+                .output()
+                .reserve(separator.len().saturating_mul(items.len()))?;
             Value::String(items.join(&separator))
         }
         "Fn::Split" => {
@@ -140,6 +180,8 @@ fn call(name: &str, argument: &Value, known: &dyn Known, left: usize) -> Resolve
                 malformed("every Fn::Split object requires two parameters, (1) a string delimiter and (2) a string to be split or a function that returns a string to be split.")
             })?;
             let (separator, whole) = (text(&resolved(separator)?), text(&resolved(whole)?));
+            let parts = whole.split(separator.as_str()).count();
+            known.output().reserve(parts * json::ELEMENT_BYTES)?;
             Value::from_iter(whole.split(separator.as_str()))
         }
         "Fn::Select" => select(argument, known, left)?,
@@ -277,7 +319,7 @@ fn substitute(argument: &Value, known: &dyn Known, left: usize) -> Result<String
         let Some((name, after)) = after.split_once('}') else {
             out += "${";
             rest = after;
-            continue;
+            break;
         };
         rest = after;
         // `${!Literal}` is the text `${Literal}`.
@@ -299,6 +341,7 @@ fn substitute(argument: &Value, known: &dyn Known, left: usize) -> Result<String
             },
         };
         let text = text(&value.unwrap_or_default());
+        known.output().reserve(text.len())?;
         out += &text;
         check_length(&out)?;
         texts.insert(name, text);

@@ -4,7 +4,7 @@ use serde_json::json;
 
 use super::*;
 
-struct Example(Map<String, Value>);
+struct Example(Map<String, Value>, Output);
 
 impl Known for Example {
     fn reference(&self, name: &str) -> Resolved {
@@ -27,6 +27,9 @@ impl Known for Example {
     fn mappings(&self) -> &Map<String, Value> {
         &self.0
     }
+    fn output(&self) -> &Output {
+        &self.1
+    }
     fn zones(&self) -> Vec<String> {
         vec!["r-a".to_owned()]
     }
@@ -34,7 +37,7 @@ impl Known for Example {
 
 fn example() -> Example {
     let mappings = json!({"M": {"one": {"two": 2}}});
-    Example(mappings.as_object().unwrap().clone())
+    Example(mappings.as_object().unwrap().clone(), Output::default())
 }
 
 #[test]
@@ -123,4 +126,18 @@ fn references_are_found_in_all_functions() {
         .map(|(name, _)| name)
         .collect();
     assert_eq!(found, ["A", "B", "C", "D", "F"]);
+}
+
+#[test]
+fn functions_that_multiply_text_end_with_an_error() {
+    let nest = |levels, wrap: fn(Value) -> Value| (0..levels).fold(json!("ab"), |one, _| wrap(one));
+    for bomb in [
+        nest(20, |inner| json!({"Fn::Join": [inner, vec!["a"; 100]]})),
+        nest(90, |inner| json!({"Fn::Base64": inner})),
+        nest(60, |inner| json!({"Fn::ToJsonString": inner})),
+        json!({"Fn::Split": ["", "a".repeat(1_000_000)]}),
+    ] {
+        let error = resolve(&bomb, &example()).unwrap_err();
+        assert!(matches!(error, Unresolved::Wrong(text) if text.ends_with("too large")));
+    }
 }

@@ -3,7 +3,7 @@
 //! A request checks the whole template and stores what is to be done. A gateway then carries it out
 //! (`work`), step by step, and another gateway goes on if it dies.
 //!
-//! - `yaml`, `template`, `functions`, `parameters`, `scope`: templates, as pure rules.
+//! - `template`, `functions`, `parameters`, `scope`: templates, as pure rules.
 //! - `macros`, `serverless`, `foreach`: transforms.
 //! - `steps`: the decisions of an operation. `run` does what they say, `work` finds operations.
 //! - `types`: how each type of resource is made, changed and deleted.
@@ -49,7 +49,6 @@ mod text;
 mod types;
 mod work;
 mod xml;
-mod yaml;
 
 use std::sync::LazyLock;
 

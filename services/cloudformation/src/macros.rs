@@ -6,16 +6,17 @@ use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::sync::LazyLock;
 
+use hearth_core::bounded::yaml::{self, Dialect};
 use hearth_kit::{Context, Error, Failure, New, Stored};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
 use crate::documents::Physical;
-use crate::functions::{Known, Unresolved, resolve, text};
+use crate::functions::{Known, Output, Unresolved, resolve, text};
 use crate::parameters::Parameter;
 use crate::template::Template;
 use crate::types::Job;
-use crate::{foreach, invalid, serverless, source, yaml};
+use crate::{foreach, invalid, serverless, source};
 
 /// The transform of SAM.
 pub(crate) const SERVERLESS: &str = "AWS::Serverless-2016-10-31";
@@ -129,6 +130,7 @@ pub(crate) async fn process(
     let run = Run {
         cx,
         values: &values,
+        output: Output::default(),
     };
     let mut root = run.inside(template.root().clone(), DEPTH_MAX).await?;
     let declared = match root.get("Transform").cloned() {
@@ -158,6 +160,7 @@ pub(crate) async fn process(
 struct Run<'a> {
     cx: &'a Context,
     values: &'a Map<String, Value>,
+    output: Output,
 }
 
 /// Transforms run before the resources exist, so that they know parameters alone.
@@ -194,6 +197,10 @@ impl Known for Run<'_> {
 
     fn zones(&self) -> Vec<String> {
         Vec::new()
+    }
+
+    fn output(&self) -> &Output {
+        &self.output
     }
 }
 
@@ -286,7 +293,7 @@ impl Run<'_> {
                             .to_owned(),
                     ),
                 };
-                let expanded = foreach::expand(&fragment, &items).map_err(invalid)?;
+                let expanded = foreach::expand(&fragment, &items, &self.output).map_err(invalid)?;
                 Ok(self.extended(expanded))
             }
             SERVERLESS => serverless::translate(self.cx, fragment, self.values).await,
@@ -299,9 +306,15 @@ impl Run<'_> {
             .get("Location")
             .map(|location| text(&self.resolved(location)));
         let location = location.unwrap_or_default();
-        let included = yaml::read(&source::at(self.cx, &location).await?);
+        let included = yaml::parse(
+            &source::at(self.cx, &location).await?,
+            Dialect::CloudFormation,
+        );
         let included = included
             .map_err(|text| invalid(format!("Transform AWS::Include failed with: {text}")))?;
+        if self.output.add(&included.root).is_err() {
+            return Err(invalid("Transform AWS::Include makes too large a template"));
+        }
         Ok(match (fragment, included.root) {
             (Value::Object(mut members), Value::Object(included)) => {
                 members.extend(included);
@@ -368,7 +381,7 @@ pub(crate) async fn invoke(
     }
     let answer = cx.call("lambda", "Invoke", input).await?;
     let payload = answer.get("Payload").map(text).unwrap_or_default();
-    let payload: Value = serde_json::from_str(&payload).unwrap_or_default();
+    let payload: Value = hearth_core::json::from_str(&payload).unwrap_or_default();
     if answer.contains_key("FunctionError") {
         let message = payload.get("errorMessage").map(text).unwrap_or_default();
         return Err(Failure::new("FunctionError", message, 400));

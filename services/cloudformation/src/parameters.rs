@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
+use hearth_core::bounded::regex::Regex;
 use hearth_kit::Error;
-use regex::Regex;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 

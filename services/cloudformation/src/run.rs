@@ -162,6 +162,7 @@ impl Run<'_> {
             exports: &self.exports,
             is_preview,
             conditions: RefCell::default(),
+            output: Default::default(),
         }
     }
 

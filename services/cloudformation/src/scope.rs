@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use serde_json::{Map, Value};
 
 use crate::documents::{Definition, Physical, Stack};
-use crate::functions::{Known, Unresolved, truth, wrong};
+use crate::functions::{Known, Output, Unresolved, truth, wrong};
 use crate::template::Template;
 
 /// The deepest nesting of functions in a condition.
@@ -28,6 +28,7 @@ pub(crate) struct Scope<'a> {
     pub(crate) is_preview: bool,
     /// The conditions that are known. `None`: one that is being evaluated, to find circles.
     pub(crate) conditions: RefCell<BTreeMap<String, Option<bool>>>,
+    pub(crate) output: Output,
 }
 
 impl Scope<'_> {
@@ -138,6 +139,10 @@ impl Known for Scope<'_> {
 
     fn mappings(&self) -> &Map<String, Value> {
         self.template.section("Mappings")
+    }
+
+    fn output(&self) -> &Output {
+        &self.output
     }
 
     fn zones(&self) -> Vec<String> {

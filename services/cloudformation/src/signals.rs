@@ -41,6 +41,7 @@ impl Stored for Signal {
 /// The addresses for answers.
 pub(crate) const FRONT: Front = Front {
     name: "PutSignal",
+    body_max_bytes: Front::SMALL_BODY_MAX_BYTES,
     owner,
     serve: |cx, request| Box::pin(serve(cx, request)) as Served<'_>,
 };
@@ -129,7 +130,7 @@ pub(crate) async fn wait(
 async fn serve(cx: &Context, request: Request<Bytes>) -> Response<Bytes> {
     let (parts, body) = request.into_parts();
     let token = parts.uri.path().rsplit('/').next().unwrap_or_default();
-    let status = match serde_json::from_slice::<Value>(&body) {
+    let status = match hearth_core::json::from_slice::<Value>(&body) {
         _ if body.len() > ANSWER_MAX_BYTES => StatusCode::PAYLOAD_TOO_LARGE,
         Ok(answer) if answer.is_object() => match take(cx, token, &answer).await {
             Ok(true) => StatusCode::OK,

@@ -2,13 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use hearth_core::bounded::yaml::{self, Dialect, Tree};
 use hearth_kit::Error;
 use serde_json::{Map, Value};
 
 use crate::functions::references;
 use crate::invalid;
 use crate::types::Types;
-use crate::yaml::{self, Tree};
 
 /// "Resources: The maximum number of resources that you can declare in your template. 500".
 /// <https://docs.aws.amazon.com/AWSCloudFormation/latest/UserGuide/cloudformation-limits.html>
@@ -90,8 +90,8 @@ impl Template {
     /// # Errors
     /// The text is neither YAML nor JSON, or it has no map.
     pub(crate) fn read(text: &str) -> Result<Self, Error> {
-        let tree =
-            yaml::read(text).map_err(|text| invalid(format!("Template format error: {text}")))?;
+        let tree = yaml::parse(text, Dialect::CloudFormation)
+            .map_err(|text| invalid(format!("Template format error: {text}")))?;
         if !tree.root.is_object() {
             return Err(invalid("Template format error: unsupported structure."));
         }

@@ -322,7 +322,7 @@ pub(crate) async fn disable_alarm_actions(
 
 pub(crate) async fn set_alarm_state(cx: &Context, input: SetAlarmStateInput) -> Result<(), Error> {
     let data = input.state_reason_data.as_deref();
-    if data.is_some_and(|data| serde_json::from_str::<Value>(data).is_err()) {
+    if data.is_some_and(|data| hearth_core::json::from_str::<Value>(data).is_err()) {
         let text = "StateReasonData was not valid JSON";
         return Err(Error::new(codes::INVALID_FORMAT_FAULT, text));
     }

@@ -14,8 +14,10 @@ const PERIODS_MAX: usize = 100_800;
 /// The deepest nesting of operations, with those of the expressions that an expression refers to.
 /// Each level takes some of the thread's stack. The limit is Hearth's own.
 const DEPTH_MAX: usize = 200;
-/// The most values that the expressions of a request may make. The limit is Hearth's own.
-const MADE_MAX: usize = 5_000_000;
+/// The most values that the expressions of a request may make, and how many more for each value
+/// that was read. A value takes about 32 bytes. The limits are Hearth's own.
+const MADE_MAX: usize = 300_000;
+const MADE_PER_READ: usize = 8;
 
 /// A time series.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -53,8 +55,8 @@ pub(crate) struct Scope<'a> {
     known: BTreeMap<String, Value>,
     open: BTreeSet<String>,
     depth: usize,
-    /// The values that were made so far.
-    made: usize,
+    /// The values that may still be made.
+    room: usize,
 }
 
 fn fault<T>(text: impl Into<Fault>) -> Result<T, Fault> {
@@ -68,6 +70,10 @@ impl<'a> Scope<'a> {
         found: &'a [(Vec<Expression>, Vec<Series>)],
         span: &'a Query,
     ) -> Self {
+        let read = metrics
+            .values()
+            .chain(found.iter().flat_map(|(_, all)| all));
+        let read: usize = read.map(Series::size).sum();
         Self {
             expressions,
             metrics,
@@ -76,7 +82,7 @@ impl<'a> Scope<'a> {
             known: BTreeMap::new(),
             open: BTreeSet::new(),
             depth: 0,
-            made: 0,
+            room: MADE_MAX + MADE_PER_READ * read,
         }
     }
 
@@ -120,10 +126,16 @@ impl<'a> Scope<'a> {
         }
         let value = self.unlimited(expression)?;
         self.depth -= 1;
-        self.made += value.size();
-        match self.made > MADE_MAX {
+        self.check_room(value.size())?;
+        self.room -= value.size();
+        Ok(value)
+    }
+
+    /// Fails if so many more values would exceed the limit.
+    fn check_room(&self, values: usize) -> Result<(), Fault> {
+        match values > self.room {
             true => fault("The expressions have too many values."),
-            false => Ok(value),
+            false => Ok(()),
         }
     }
 
@@ -138,6 +150,12 @@ impl<'a> Scope<'a> {
             Expression::Negative(inner) => self.value(inner)?.each(&|value| -value),
             Expression::Binary(operator, left, right) => {
                 let (left, right) = (self.value(left)?, self.value(right)?);
+                // A series is combined with each series of an array.
+                if let (Value::One(one), Value::Many(all)) | (Value::Many(all), Value::One(one)) =
+                    (&left, &right)
+                {
+                    self.check_room(one.size().saturating_mul(all.len()))?;
+                }
                 binary(*operator, left, right)
             }
             Expression::Array(parts) => {
@@ -184,6 +202,14 @@ impl<'a> Scope<'a> {
 
     /// Gives series a value in each period.
     fn fill(&self, value: Value, filler: &Value) -> Outcome {
+        let length_s = self.span.to_s.saturating_sub(self.span.from_s);
+        let periods = |series: &Series| {
+            let periods = usize::try_from(length_s / series.period_s.max(1));
+            periods.map_or(PERIODS_MAX, |periods| periods.min(PERIODS_MAX))
+        };
+        if let Value::Many(all) = &value {
+            self.check_room(all.iter().map(periods).sum())?;
+        }
         value.map(&|series| {
             let mut filled = series.clone();
             let step = usize::try_from(series.period_s.max(1)).unwrap_or(usize::MAX);
@@ -216,13 +242,21 @@ fn seconds(length_s: u64) -> f64 {
     std::time::Duration::from_secs(length_s).as_secs_f64()
 }
 
+impl Series {
+    /// Returns the memory of a series, in values.
+    fn size(&self) -> usize {
+        10 + self.label.len() / 32 + self.values.len()
+    }
+}
+
 impl Value {
-    /// Returns the number of values. A series takes the memory of ten more.
+    /// Returns the memory of a result, in values.
     fn size(&self) -> usize {
         match self {
-            Self::Number(_) | Self::Text(_) => 1,
-            Self::One(series) => 10 + series.values.len(),
-            Self::Many(all) => all.iter().map(|series| 10 + series.values.len()).sum(),
+            Self::Number(_) => 1,
+            Self::Text(text) => 1 + text.len() / 32,
+            Self::One(series) => series.size(),
+            Self::Many(all) => all.iter().map(Series::size).sum(),
         }
     }
 

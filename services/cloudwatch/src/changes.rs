@@ -32,7 +32,7 @@ pub(crate) struct Change {
 fn shown(state: &State) -> Value {
     let mut shown = json!({ "stateValue": state.value, "stateReason": state.reason });
     if let Some(data) = &state.data {
-        shown["stateReasonData"] = serde_json::from_str(data).unwrap_or_default();
+        shown["stateReasonData"] = hearth_core::json::from_str(data).unwrap_or_default();
     }
     shown
 }

@@ -42,7 +42,7 @@ pub(crate) async fn put_dashboard(
         return Err(Error::new(codes::DASHBOARD_INVALID_INPUT_ERROR, text));
     }
     let body = input.dashboard_body.unwrap_or_default();
-    let is_object = serde_json::from_str::<Value>(&body).is_ok_and(|body| body.is_object());
+    let is_object = hearth_core::json::from_str::<Value>(&body).is_ok_and(|body| body.is_object());
     if !is_object || body.len() > BODY_MAX_BYTES {
         let text = "The field DashboardBody must be a valid JSON object";
         return Err(Error::new(codes::DASHBOARD_INVALID_INPUT_ERROR, text));

@@ -3,6 +3,8 @@
 
 /// The deepest nesting of an expression. The limit is Hearth's own.
 const DEPTH_MAX: usize = 50;
+/// The most characters of an expression, as in the API. A chain of operators is as deep as it is long.
+const LENGTH_MAX: usize = 2_048;
 
 /// An operator between two values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,6 +57,9 @@ static OPERATORS: [&[(&str, Operator)]; 6] = [
 impl Expression {
     /// Reads an expression. `None`: the text is none.
     pub(crate) fn parse(text: &str) -> Option<Self> {
+        if text.chars().count() > LENGTH_MAX {
+            return None;
+        }
         let mut parser = Parser {
             rest: text,
             depth: 0,

@@ -274,7 +274,8 @@ impl Secrets {
     pub(crate) fn of(found: &Found<User>) -> Result<Self, Error> {
         let text = found.secret.as_deref().unwrap_or("{}");
         // The error of the parser may have a part of the text.
-        serde_json::from_str(text).map_err(|_| broken("The secrets of a user cannot be read."))
+        hearth_core::json::from_str(text)
+            .map_err(|_| broken("The secrets of a user cannot be read."))
     }
 
     /// Returns the secret part of a document.

@@ -56,6 +56,7 @@ static SERVICE: LazyLock<Service> = LazyLock::new(crate::service);
 pub(crate) fn front() -> Front {
     Front {
         name: "UserPools",
+        body_max_bytes: Front::SMALL_BODY_MAX_BYTES,
         owner,
         serve,
     }

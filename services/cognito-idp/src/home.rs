@@ -113,7 +113,8 @@ impl Home {
     pub(crate) fn keys(&self) -> Result<Keys, Error> {
         let text = self.pool.secret.as_deref().unwrap_or_default();
         // The error of the parser may have a part of the text.
-        serde_json::from_str(text).map_err(|_| broken("The keys of the pool cannot be read."))
+        hearth_core::json::from_str(text)
+            .map_err(|_| broken("The keys of the pool cannot be read."))
     }
 
     /// Returns bytes for the answer about a user who does not exist. They are the same ones each

@@ -43,5 +43,5 @@ pub(crate) fn open<T: DeserializeOwned>(
         opened.map(|opened| opened.len())
     });
     let value = opened.ok().and_then(|length| text.get(..length));
-    Ok(value.and_then(|value| serde_json::from_slice(value).ok()))
+    Ok(value.and_then(|value| hearth_core::json::from_slice(value).ok()))
 }

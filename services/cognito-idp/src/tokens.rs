@@ -76,7 +76,7 @@ fn claims(pool: &Pool, token: &str) -> Option<Object> {
 /// Returns the claims of a token that is not checked yet.
 fn unchecked(token: &str) -> Option<Object> {
     let payload = URL_SAFE_NO_PAD.decode(token.split('.').nth(1)?).ok()?;
-    serde_json::from_slice(&payload).ok()
+    hearth_core::json::from_slice(&payload).ok()
 }
 
 /// Returns the id of a new session: a UUID of version 7, which begins with the time. The clock of

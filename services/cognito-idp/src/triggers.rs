@@ -89,7 +89,7 @@ impl Home {
             let text = format!("{trigger} invocation failed due to {why}.");
             Error::new(codes::UNEXPECTED_LAMBDA, text).with_source(error)
         })?;
-        let answer: Value = serde_json::from_slice(&invoked.payload).unwrap_or_default();
+        let answer: Value = hearth_core::json::from_slice(&invoked.payload).unwrap_or_default();
         if invoked.is_error {
             let message = answer["errorMessage"].as_str().unwrap_or_default();
             let message = message.trim_end_matches('.');

@@ -48,7 +48,7 @@ pub(crate) fn authorize<'a>(
 }
 
 fn parse_policy(text: &str) -> Result<Policy, Error> {
-    serde_json::from_str(text).map_err(|_| {
+    hearth_core::json::from_str(text).map_err(|_| {
         let text = "Invalid parameter at 'PolicyText' failed to satisfy constraint: 'Invalid repository policy provided'";
         Error::new(codes::INVALID_PARAMETER, text)
     })
@@ -69,7 +69,7 @@ pub(crate) fn tags_of(tags: &mut BTreeMap<String, String>, added: Vec<Tag>) -> R
 /// Returns the text of a JSON object.
 fn object(text: Option<String>, member: &str) -> Result<String, Error> {
     let text = text.unwrap_or_default();
-    match serde_json::from_str::<Value>(&text) {
+    match hearth_core::json::from_str::<Value>(&text) {
         Ok(Value::Object(_)) => Ok(text),
         _ => {
             let text = format!(

@@ -84,7 +84,7 @@ fn pattern_keys(pattern: Option<&str>) -> Facts {
         FIELDS.iter().for_each(|(key, _)| facts.declare(*key));
         return facts;
     };
-    let parsed = serde_json::from_str::<Value>(pattern).ok();
+    let parsed = hearth_core::json::from_str::<Value>(pattern).ok();
     let Some(parsed) = parsed.filter(|_| !pattern.contains("$or")) else {
         return facts;
     };

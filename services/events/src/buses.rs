@@ -252,7 +252,7 @@ fn statement(input: &PutPermissionRequest, bus_arn: &str) -> Result<Value, Error
 /// Returns the statements of a bus's policy.
 fn statements(bus: &Bus) -> Vec<Value> {
     let policy = bus.policy.as_deref().unwrap_or_default();
-    let mut policy: Value = serde_json::from_str(policy).unwrap_or_default();
+    let mut policy: Value = hearth_core::json::from_str(policy).unwrap_or_default();
     match policy["Statement"].take() {
         Value::Array(all) => all,
         Value::Null => Vec::new(),

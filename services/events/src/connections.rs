@@ -81,7 +81,7 @@ pub(crate) async fn credentials(
         .await?;
     let text = secret.get("SecretString").and_then(Value::as_str);
     let unreadable = |_| Failure::new("InvalidSecret", "The secret cannot be read.", 400);
-    serde_json::from_str(text.unwrap_or_default()).map_err(unreadable)
+    hearth_core::json::from_str(text.unwrap_or_default()).map_err(unreadable)
 }
 
 /// Returns the content of the secret for the parameters of a request: all of them in one object,

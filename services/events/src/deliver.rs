@@ -297,7 +297,7 @@ impl Sending<'_> {
         let home = bus.home(self.cx);
         let policy = home.watched::<Bus>(&bus.name);
         let resource = bus_arn(&home, &bus.name);
-        let event: Event = serde_json::from_str(self.input)
+        let event: Event = hearth_core::json::from_str(self.input)
             .map_err(|_| invalid("The input is no event. Other buses take whole events alone."))?;
         let question = Question {
             policy: policy.as_deref().and_then(Option::as_ref),

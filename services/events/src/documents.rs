@@ -30,7 +30,7 @@ impl Watched for Bus {
     type View = Option<Policy>;
 
     fn view(found: Found<Self>) -> Self::View {
-        serde_json::from_str(&found.value.policy?).ok()
+        hearth_core::json::from_str(&found.value.policy?).ok()
     }
 }
 

@@ -82,7 +82,8 @@ pub(crate) fn unix_ms(time: &str) -> Option<u64> {
 /// Reads a detail, which must be an object. The result has no spaces between its parts, and the
 /// order of its fields.
 pub(crate) fn detail(text: &str) -> Option<Box<RawValue>> {
-    let fields: serde_json::Map<String, serde_json::Value> = serde_json::from_str(text).ok()?;
+    let fields: serde_json::Map<String, serde_json::Value> =
+        hearth_core::json::from_str(text).ok()?;
     drop(fields);
     let (mut compact, mut is_text, mut is_escaped) = (String::new(), false, false);
     for character in text.chars() {

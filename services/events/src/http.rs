@@ -228,7 +228,7 @@ pub(crate) async fn token(cx: &Context, credentials: &Credentials) -> Result<Tok
     let method = method.to_ascii_uppercase();
     let response = cx.platform.fetch(draft.finish(&method, body)?).await?;
     check(&response)?;
-    let answer: Value = serde_json::from_slice(response.body()).unwrap_or_default();
+    let answer: Value = hearth_core::json::from_slice(response.body()).unwrap_or_default();
     let missing = || Failure::new("Unauthorized", "The server sent no access token.", 400);
     Ok(Token {
         text: answer["access_token"]
@@ -247,7 +247,7 @@ fn pairs(parameters: Option<Vec<Parameter>>) -> Vec<(String, String)> {
 
 /// Adds fields to an input that is an object.
 fn with_fields(input: &str, fields: Vec<(String, String)>) -> String {
-    let Ok(Value::Object(mut all)) = serde_json::from_str(input) else {
+    let Ok(Value::Object(mut all)) = hearth_core::json::from_str(input) else {
         return input.to_owned();
     };
     if fields.is_empty() {

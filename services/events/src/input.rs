@@ -49,7 +49,7 @@ fn transform(
         "aws.events.rule-arn" => Some(met.rule_arn.into()),
         "aws.events.rule-name" => Some(met.rule_name.into()),
         "aws.events.event.ingestion-time" => Some(met.at.into()),
-        "aws.events.event.json" => serde_json::from_str(text).ok(),
+        "aws.events.event.json" => hearth_core::json::from_str(text).ok(),
         "aws.events.event" => Some(without_detail(event, met.at)),
         // A variable for a missing field is an empty text.
         name => Some(paths::find(event, paths.get(name)?).unwrap_or_else(|| "".into())),
@@ -71,10 +71,16 @@ fn without_detail(event: &Value, at: &str) -> Value {
 pub fn fill(template: &str, find: impl Fn(&str) -> Option<Value>) -> Option<String> {
     let is_object = template.trim_start().starts_with(['{', '[']);
     let (mut filled, mut rest, mut is_text) = (String::new(), template, false);
+    // Each variable is looked up once, because a path may have to visit the whole event.
+    let mut shown: BTreeMap<(&str, bool), Option<String>> = BTreeMap::new();
     while let Some(character) = rest.chars().next() {
         let named = rest.strip_prefix('<').and_then(|rest| rest.split_once('>'));
-        if let Some((value, after)) = named.and_then(|(name, after)| Some((find(name)?, after))) {
-            filled.push_str(&show(&value, is_text, is_object));
+        if let Some((name, after)) = named
+            && let Some(value) = shown
+                .entry((name, is_text))
+                .or_insert_with(|| Some(show(&find(name)?, is_text, is_object)))
+        {
+            filled.push_str(value);
             if filled.len() > FILLED_MAX {
                 return None;
             }

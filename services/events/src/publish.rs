@@ -43,7 +43,7 @@ pub(crate) async fn publish(
         return Ok(());
     }
     let text = event.text();
-    let value: Value = serde_json::from_str(&text).unwrap_or_default();
+    let value: Value = hearth_core::json::from_str(&text).unwrap_or_default();
     let form = pattern::Event::from(&value);
     // "All events are sent to the archive except replayed events."
     if event.replay_name.is_none() {

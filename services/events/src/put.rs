@@ -128,7 +128,7 @@ pub(crate) async fn test_event_pattern(
     input: TestEventPatternRequest,
 ) -> Result<TestEventPatternResponse, Error> {
     let pattern = Pattern::read(input.event_pattern.as_deref().unwrap_or_default());
-    let event = serde_json::from_str(input.event.as_deref().unwrap_or_default());
+    let event = hearth_core::json::from_str(input.event.as_deref().unwrap_or_default());
     let Ok(event @ Value::Object(_)) = event else {
         return Err(validation("Parameter Event is not valid."));
     };

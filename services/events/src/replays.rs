@@ -231,7 +231,7 @@ async fn play(
     replay: &Replay,
     leased: &Leased,
 ) -> Result<Option<u64>, Error> {
-    let Ok(mut event) = serde_json::from_slice::<Event>(&leased.payload) else {
+    let Ok(mut event) = hearth_core::json::from_slice::<Event>(&leased.payload) else {
         return Ok(None);
     };
     let at = event::unix_ms(&event.time).unwrap_or_default();

@@ -110,7 +110,7 @@ async fn fire(cx: &Context, tick: &Tick) -> Result<Outcome, Error> {
     let mut event = Event::new(tick.id(), kind, detail, origin);
     event.resources = vec![rule_arn(cx, &tick.rule)];
     let text = event.text();
-    let event = serde_json::from_str(&text).unwrap_or_default();
+    let event = hearth_core::json::from_str(&text).unwrap_or_default();
     let published = Published {
         event: &event,
         text: &text,

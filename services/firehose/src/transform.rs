@@ -75,7 +75,8 @@ async fn change(
         let answer = cx.call("lambda", "Invoke", input).await;
         let answer = answer.map_err(|failure| failure.message)?;
         let payload = answer.get("Payload").and_then(Value::as_str);
-        let payload: Value = serde_json::from_str(payload.unwrap_or_default()).unwrap_or_default();
+        let payload: Value =
+            hearth_core::json::from_str(payload.unwrap_or_default()).unwrap_or_default();
         if answer.contains_key("FunctionError") {
             return Err(format!("The function failed: {}", payload["errorMessage"]));
         }

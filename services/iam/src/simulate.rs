@@ -84,7 +84,7 @@ impl Simulation {
             self.boundary = Some(input_policies("PermissionsBoundaryPolicyInputList", texts)?);
         }
         if let Some(text) = resource {
-            let policy = serde_json::from_str(&text);
+            let policy = hearth_core::json::from_str(&text);
             self.resource = Some(NamedPolicy {
                 id: "ResourcePolicy".to_owned(),
                 kind: "Resource Policy",

@@ -19,12 +19,22 @@ pub type Served<'a> = Pin<Box<dyn Future<Output = Response<Bytes>> + Send + 'a>>
 pub struct Front {
     /// The name of these requests in metrics and in the audit log.
     pub name: &'static str,
+    /// The largest body. It is read before the client is authenticated.
+    pub body_max_bytes: usize,
     /// Returns the owner of the address that a request is for. `None`: the request is for something
     /// else. Every request of the cluster is asked about, so the function must be quick.
     pub owner: fn(&Mirror, &Parts) -> Option<AccountId>,
     /// Answers a request. The context is that of the address's owner, with the client's address as
     /// the caller's source. The client itself has proved nothing yet.
     pub serve: for<'a> fn(&'a Context, Request<Bytes>) -> Served<'a>,
+}
+
+impl Front {
+    /// The body limit of APIs: "Payload size: 10 MB".
+    /// <https://docs.aws.amazon.com/apigateway/latest/developerguide/limits.html>
+    pub const API_BODY_MAX_BYTES: usize = 10 << 20;
+    /// The body limit of sign-ins, links and signals, which have a few tokens and attributes.
+    pub const SMALL_BODY_MAX_BYTES: usize = 128 << 10;
 }
 
 impl fmt::Debug for Front {

@@ -203,7 +203,7 @@ impl Secrets {
             return Ok(Self::default());
         };
         // The error of the parser may have a part of the text.
-        serde_json::from_str(text).map_err(|_| broken("The key material cannot be read."))
+        hearth_core::json::from_str(text).map_err(|_| broken("The key material cannot be read."))
     }
 
     /// Returns the secret part of a document.
@@ -236,7 +236,7 @@ impl Watched for Key {
 
     fn view(found: Found<Self>) -> KeyView {
         KeyView {
-            policy: serde_json::from_str(&found.value.policy).ok(),
+            policy: hearth_core::json::from_str(&found.value.policy).ok(),
             key: found.value,
             tags: found.tags,
         }

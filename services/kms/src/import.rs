@@ -86,7 +86,7 @@ fn unwrap(found: &Found<Key>, now_ms: u64, input: &Import<'_>) -> Result<Vec<u8>
     let secrets = Secrets::of(found)?;
     let secret = secrets.get(IMPORT_SECRET).unwrap_or_default();
     let token = sealed::open(secret, found.name.as_bytes(), input.token).ok();
-    let token = token.and_then(|token| serde_json::from_slice::<Token>(&token).ok());
+    let token = token.and_then(|token| hearth_core::json::from_slice::<Token>(&token).ok());
     let token = token.ok_or_else(|| {
         let text = "The import token is not one of this key.";
         Error::new(codes::INVALID_IMPORT_TOKEN, text)

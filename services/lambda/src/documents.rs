@@ -297,7 +297,7 @@ fn kept(config: &FunctionConfig, name: &str) -> FunctionConfiguration {
 /// Returns a kept member, which was validated when it was sent. A member that cannot be read counts
 /// as not sent.
 fn member<T: DeserializeOwned>(config: &FunctionConfig, name: &str) -> Option<T> {
-    serde_json::from_str(config.kept.get(name)?).ok()
+    hearth_core::json::from_str(config.kept.get(name)?).ok()
 }
 
 /// The member `VpcConfig` as a function keeps it.

@@ -174,7 +174,7 @@ fn member<T: DeserializeOwned>(
     kept: &std::collections::BTreeMap<String, String>,
     name: &str,
 ) -> Option<T> {
-    serde_json::from_str(kept.get(name)?).ok()
+    hearth_core::json::from_str(kept.get(name)?).ok()
 }
 
 #[cfg(test)]

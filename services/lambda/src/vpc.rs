@@ -32,7 +32,7 @@ pub(crate) async fn resolve(
         return Err(ApiError::new(codes::INVALID_PARAMETER_VALUE, fault));
     }
     if let Some(text) = kept.get_mut(VpcConfig::MEMBER)
-        && let Ok(Value::Object(mut member)) = serde_json::from_str(text)
+        && let Ok(Value::Object(mut member)) = hearth_core::json::from_str(text)
     {
         member.insert("VpcId".to_owned(), json!(of_subnets.first()));
         *text = Value::Object(member).to_string();

@@ -108,7 +108,7 @@ pub(super) async fn put_policy(
     input: PutDestinationPolicyRequest,
 ) -> Result<(), ApiError> {
     let policy = input.access_policy.unwrap_or_default();
-    let members: Option<Map<String, Value>> = serde_json::from_str(&policy).ok();
+    let members: Option<Map<String, Value>> = hearth_core::json::from_str(&policy).ok();
     if members.is_none_or(|members| !members.contains_key("Statement")) {
         return Err(invalid("Invalid access policy"));
     }
@@ -165,7 +165,7 @@ pub(super) async fn check_subscriber(cx: &Context, target: &Target) -> Result<()
         return Ok(());
     }
     let policy = destination.policy.as_deref();
-    let policy = policy.and_then(|text| serde_json::from_str::<Policy>(text).ok());
+    let policy = policy.and_then(|text| hearth_core::json::from_str::<Policy>(text).ok());
     let question = Question {
         policy: policy.as_ref(),
         is_own: false,

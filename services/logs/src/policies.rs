@@ -53,13 +53,13 @@ pub(super) async fn put(
     let name = input.policy_name.unwrap_or_default();
     let text = input.policy_document.unwrap_or_default();
     let parsed: Option<serde_json::Map<String, serde_json::Value>> =
-        serde_json::from_str(&text).ok();
+        hearth_core::json::from_str(&text).ok();
     if parsed.is_none_or(|policy| !policy.contains_key("Statement")) {
         return Err(invalid("Invalid resource policy"));
     }
     // These policies let services write. Hearth checks the caller who configures the service instead.
     let statements =
-        serde_json::from_str::<hearth_core::policy::Policy>(&text).map(|one| one.statement);
+        hearth_core::json::from_str::<hearth_core::policy::Policy>(&text).map(|one| one.statement);
     let denies = |one: &Statement| one.effect == Effect::Deny;
     if statements
         .map_err(|_| invalid("Invalid resource policy"))?

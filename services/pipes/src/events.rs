@@ -17,7 +17,7 @@ pub(crate) struct Event {
 
 /// Returns the events of a batch, which has the form of a function's event.
 pub(crate) fn events(batch: &[u8]) -> Vec<Event> {
-    let batch: Value = serde_json::from_slice(batch).unwrap_or_default();
+    let batch: Value = hearth_core::json::from_slice(batch).unwrap_or_default();
     let Value::Object(mut batch) = batch else {
         return Vec::new();
     };

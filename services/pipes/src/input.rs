@@ -36,8 +36,8 @@ pub(crate) fn decoded(event: &Value) -> Value {
             true => STANDARD
                 .decode(text)
                 .ok()
-                .and_then(|bytes| serde_json::from_slice(&bytes).ok()),
-            false => serde_json::from_str(text).ok(),
+                .and_then(|bytes| hearth_core::json::from_slice(&bytes).ok()),
+            false => hearth_core::json::from_str(text).ok(),
         };
         if let Some(json) = json {
             members.insert(name.to_owned(), json);

@@ -97,7 +97,7 @@ pub(crate) async fn invoke(cx: &Context, arn: &str, payload: String) -> Result<V
     let input = json!({ "FunctionName": arn, "Payload": payload });
     let answer = cx.call("lambda", "Invoke", input).await?;
     let payload = answer.get("Payload").map(text).unwrap_or_default();
-    let payload = serde_json::from_str(&payload).unwrap_or_default();
+    let payload = hearth_core::json::from_str(&payload).unwrap_or_default();
     match answer.get("FunctionError") {
         None => Ok(payload),
         Some(_) => Err(Failure::new("FunctionError", payload.to_string(), 400)),
@@ -128,7 +128,7 @@ pub(crate) async fn request(
     })?;
     let body = answer.body();
     let plain = || Value::from(String::from_utf8_lossy(body));
-    Ok(serde_json::from_slice(body).unwrap_or_else(|_| plain()))
+    Ok(hearth_core::json::from_slice(body).unwrap_or_else(|_| plain()))
 }
 
 /// Returns the parameters of a web server, which have the same names everywhere.

@@ -14,6 +14,8 @@ use crate::refusal::Refusal;
 const RULES_MAX: usize = 100;
 /// The longest value of a filter.
 const FILTER_MAX_BYTES: usize = 1_024;
+/// The largest document, which has room for the most rules with the longest filters. The limit is ours.
+const DOCUMENT_MAX_BYTES: usize = 512 << 10;
 const NAMESPACE: &str = "xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\"";
 
 /// The groups of events, with the events of each.
@@ -250,6 +252,9 @@ pub(crate) fn is_known(event: &str) -> bool {
 /// Reads the document of a new configuration, and checks everything but the targets. `new_id` makes
 /// the id of a configuration without one.
 pub(crate) fn read(document: &[u8], new_id: impl Fn() -> String) -> Result<Vec<Entry>, Refusal> {
+    if document.len() > DOCUMENT_MAX_BYTES {
+        return Err(Refusal::malformed());
+    }
     let document = std::str::from_utf8(document).map_err(|_| Refusal::malformed())?;
     let document: Result<Document, _> = quick_xml::de::from_str(document);
     let mut entries = document.map_err(|_| Refusal::malformed())?.entries;

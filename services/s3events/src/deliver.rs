@@ -138,7 +138,7 @@ fn failed(reason: String) -> Outcome {
 
 /// Looks whether a restoration has ended, and hands over its event then.
 async fn restoration(cx: &Context, name: &str, attempt: &Attempt) -> Outcome {
-    let event: Result<Event, _> = serde_json::from_slice(&attempt.payload);
+    let event: Result<Event, _> = hearth_core::json::from_slice(&attempt.payload);
     let again = Outcome::Again {
         after: Duration::from_mins(1),
     };
@@ -193,7 +193,7 @@ async fn send(
         }
         return Target::new(target).send_as(&cx, S3, &bucket, message).await;
     }
-    let entry: Value = serde_json::from_slice(payload).unwrap_or_default();
+    let entry: Value = hearth_core::json::from_slice(payload).unwrap_or_default();
     let (cx, input) = (cx.of_service(S3, &bucket), json!({ "Entries": [entry] }));
     let answer = cx.call(EVENT_BRIDGE, "PutEvents", input).await?;
     let refused = answer.get("Entries").and_then(|entries| entries.get(0));

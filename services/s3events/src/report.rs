@@ -122,7 +122,7 @@ impl Record {
 /// # Errors
 /// The body is no report, or neither the targets nor the log take the events.
 pub async fn report(cx: &Context, body: &[u8], own_key: &str) -> Result<(), Error> {
-    let report: Report = serde_json::from_slice(body)
+    let report: Report = hearth_core::json::from_slice(body)
         .map_err(|error| Error::validation(format!("The report cannot be read: {error}")))?;
     for record in report.records {
         if record.user_identity.principal_id == own_key {

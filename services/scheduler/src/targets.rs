@@ -83,7 +83,7 @@ pub(crate) fn call(target: &Target, input: &str) -> Result<Call, String> {
     let [_, _, service, _, account, resource] = parts[..] else {
         return Err("Provided Arn is not in correct format.".to_owned());
     };
-    let is_json = || serde_json::from_str::<Value>(input).is_ok();
+    let is_json = || hearth_core::json::from_str::<Value>(input).is_ok();
     if matches!(service, "lambda" | "events" | "states") && !is_json() {
         return Err("Invalid Input for target: it must be well-formed JSON.".to_owned());
     }
@@ -150,7 +150,7 @@ fn universal(named: &str, input: &str) -> Result<Call, String> {
     let renamed = RENAMED.iter().find(|(name, _)| *name == service);
     let mut letters = operation.chars();
     let first = letters.next().map(|first| first.to_ascii_uppercase());
-    match serde_json::from_str(input) {
+    match hearth_core::json::from_str(input) {
         Ok(input @ Value::Object(_)) => Ok(Call {
             service: renamed.map_or(service, |(_, name)| name).to_owned(),
             operation: first.into_iter().chain(letters).collect(),

@@ -133,7 +133,7 @@ pub(crate) async fn ask(
 pub(crate) fn attempt<'a>(cx: &'a Context, attempt: &'a Attempt) -> Delivering<'a> {
     Box::pin(async move {
         let receiver = attempt.details.read::<Receiver>();
-        let notice = serde_json::from_slice::<Notice>(&attempt.payload);
+        let notice = hearth_core::json::from_slice::<Notice>(&attempt.payload);
         let (Ok(receiver), Ok(notice)) = (receiver, notice) else {
             return failed("The message cannot be read.");
         };

@@ -55,7 +55,7 @@ pub(crate) struct TopicView {
 impl TopicView {
     pub(crate) fn of(topic: Topic) -> Self {
         let policy = topic.attributes.get("Policy");
-        let policy = policy.and_then(|text| serde_json::from_str(text).ok());
+        let policy = policy.and_then(|text| hearth_core::json::from_str(text).ok());
         Self { topic, policy }
     }
 }
@@ -111,7 +111,7 @@ impl Subscription {
     /// Returns the ARN of the queue for messages that cannot be delivered.
     pub(crate) fn dead_letters(&self) -> Option<String> {
         let policy = self.attributes.get("RedrivePolicy")?;
-        let policy: serde_json::Value = serde_json::from_str(policy).ok()?;
+        let policy: serde_json::Value = hearth_core::json::from_str(policy).ok()?;
         policy["deadLetterTargetArn"].as_str().map(str::to_owned)
     }
 }

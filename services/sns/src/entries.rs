@@ -172,7 +172,8 @@ fn is_subject(text: &str) -> bool {
 /// Reads the texts of a message for several protocols.
 fn texts(message: &str) -> Result<(String, BTreeMap<String, String>), Error> {
     let unreadable = "Message Structure - JSON message body failed to parse";
-    let all: Map<String, Value> = serde_json::from_str(message).map_err(|_| invalid(unreadable))?;
+    let all: Map<String, Value> =
+        hearth_core::json::from_str(message).map_err(|_| invalid(unreadable))?;
     let all = all.into_iter();
     let mut texts: BTreeMap<String, String> = all
         .filter_map(|(protocol, text)| Some((protocol, text.as_str()?.to_owned())))

@@ -29,7 +29,7 @@ pub(crate) struct Filter {
 /// # Errors
 /// AWS's text for a text that is none.
 pub(crate) fn json(text: &str) -> Result<Value, String> {
-    serde_json::from_str(text).map_err(|error| format!("failed to parse JSON. {error}"))
+    hearth_core::json::from_str(text).map_err(|error| format!("failed to parse JSON. {error}"))
 }
 
 /// Whether the filter of these attributes looks at the body of messages.
@@ -90,7 +90,7 @@ impl Filter {
             return pattern.matches(&Event::from(attributes));
         }
         // "If the message body isn't a well-formed JSON object, the message is discarded."
-        let body: Result<Map<String, Value>, _> = serde_json::from_str(text);
+        let body: Result<Map<String, Value>, _> = hearth_core::json::from_str(text);
         body.is_ok_and(|body| pattern.matches(&Event::from(&Value::Object(body))))
     }
 }
@@ -121,10 +121,10 @@ fn combinations(fields: &Map<String, Value>, depth: usize, before: usize) -> Opt
 pub(crate) fn object(attributes: &BTreeMap<String, Attribute>) -> Value {
     let value = |one: &Attribute| match &*one.kind {
         "String.Array" => {
-            serde_json::from_str(&one.value).unwrap_or_else(|_| one.value.clone().into())
+            hearth_core::json::from_str(&one.value).unwrap_or_else(|_| one.value.clone().into())
         }
         kind if kind.starts_with("Number") => {
-            serde_json::from_str(&one.value).unwrap_or(Value::Null)
+            hearth_core::json::from_str(&one.value).unwrap_or(Value::Null)
         }
         _ if one.is_binary() => Value::Object(Map::new()),
         _ => one.value.clone().into(),

@@ -17,6 +17,7 @@ use crate::{MODEL, arn, subscriptions};
 pub(crate) fn front() -> Front {
     Front {
         name: "SubscriptionLink",
+        body_max_bytes: Front::SMALL_BODY_MAX_BYTES,
         owner,
         serve,
     }

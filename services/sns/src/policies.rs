@@ -161,7 +161,7 @@ async fn change(
         let attributes = &mut found.value.attributes;
         let own = attributes
             .get("Policy")
-            .and_then(|text| serde_json::from_str(text).ok());
+            .and_then(|text| hearth_core::json::from_str(text).ok());
         let mut policy = own.unwrap_or_else(|| default_policy(&topic_arn, arn.account.as_str()));
         let statements = &mut policy["Statement"];
         // One statement may stand without a list.

@@ -217,7 +217,7 @@ pub(crate) async fn set_application(
     let changed = cx.update(name, |found: &mut Found<App>| {
         found.value.attributes.extend(attributes.clone());
         let known = found.secret.as_deref().unwrap_or("{}");
-        let mut all: Attributes = serde_json::from_str(known).unwrap_or_default();
+        let mut all: Attributes = hearth_core::json::from_str(known).unwrap_or_default();
         all.extend(secrets.clone());
         found.secret = serde_json::to_string(&all).ok();
         Ok(())

@@ -198,7 +198,7 @@ impl Attribute {
             Values::Text if value.is_empty() => Ok(String::new()),
             Values::Text => match name {
                 "Policy" => {
-                    let policy: Result<Policy, _> = serde_json::from_str(value);
+                    let policy: Result<Policy, _> = hearth_core::json::from_str(value);
                     let is_fit = policy.is_ok_and(|policy| policy.check_size().is_ok());
                     is_fit.then(|| value.to_owned()).ok_or_else(invalid)
                 }

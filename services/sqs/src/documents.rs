@@ -50,7 +50,7 @@ impl QueueView {
     fn of(queue: Queue) -> Self {
         let text = |name: &str| queue.attributes.get(name);
         // An unreadable policy cannot be stored.
-        let policy = text("Policy").and_then(|text| serde_json::from_str(text).ok());
+        let policy = text("Policy").and_then(|text| hearth_core::json::from_str(text).ok());
         let redrive = text("RedrivePolicy").and_then(|text| Redrive::read(text).ok());
         Self {
             policy,

@@ -187,7 +187,7 @@ fn handle(task: &MoveTask) -> String {
 
 /// Returns the id of the task and the ARN of its source that a handle names.
 pub(crate) fn read_handle(text: &str) -> Option<(String, String)> {
-    let parts: Value = serde_json::from_slice(&STANDARD.decode(text).ok()?).ok()?;
+    let parts: Value = hearth_core::json::from_slice(&STANDARD.decode(text).ok()?).ok()?;
     let part = |name: &str| parts.get(name)?.as_str().map(str::to_owned);
     part("taskId").zip(part("sourceArn"))
 }

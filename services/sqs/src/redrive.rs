@@ -24,7 +24,7 @@ pub(crate) struct Redrive {
 impl Redrive {
     /// Reads a policy. The error is the reason in AWS's answer.
     pub(crate) fn read(text: &str) -> Result<Self, String> {
-        let policy: Value = serde_json::from_str(text).unwrap_or_default();
+        let policy: Value = hearth_core::json::from_str(text).unwrap_or_default();
         let policy = policy.as_object();
         let policy = policy.ok_or("Redrive policy is not a valid JSON map.")?;
         let member = |name: &str| {
@@ -74,7 +74,7 @@ pub(crate) enum Allowed {
 impl Allowed {
     /// Reads a policy. The error is the reason in the answer.
     pub(crate) fn read(text: &str) -> Result<Self, String> {
-        let allowed = serde_json::from_str(text);
+        let allowed = hearth_core::json::from_str(text);
         let allowed =
             allowed.map_err(|error| format!("Redrive allow policy is not valid: {error}."))?;
         match &allowed {

@@ -98,7 +98,7 @@ async fn change_policy(
     change(cx, address, |attributes| {
         let own = attributes
             .get("Policy")
-            .and_then(|text| serde_json::from_str(text).ok());
+            .and_then(|text| hearth_core::json::from_str(text).ok());
         let new = || json!({"Version": "2012-10-17", "Id": id, "Statement": []});
         let mut policy: Value = own.unwrap_or_else(new);
         let statements = &mut policy["Statement"];

@@ -1,8 +1,8 @@
 //! Rules of the values that parameters can have.
 
 use crate::model::codes;
+use hearth_core::bounded::regex::Regex;
 use hearth_kit::Error;
-use regex::RegexBuilder;
 
 use crate::invalid;
 
@@ -10,8 +10,6 @@ use crate::invalid;
 const STANDARD_CHARS: usize = 4_096;
 /// Characters of a value in the advanced tier.
 const ADVANCED_CHARS: usize = 8_192;
-/// Bytes that a compiled pattern may take.
-const PATTERN_BYTES: usize = 1 << 20;
 
 /// The tier without costs at AWS, and the default.
 const STANDARD: &str = "Standard";
@@ -78,13 +76,9 @@ pub(crate) fn tier(
 
 /// Refuses a value that does not match the parameter's pattern as a whole.
 pub(crate) fn check_pattern(pattern: &str, value: &str) -> Result<(), Error> {
-    let compile = |pattern: &str| {
-        let mut builder = RegexBuilder::new(pattern);
-        builder.size_limit(PATTERN_BYTES).build()
-    };
     // The pattern alone comes first: `a)(b` is valid only between other parentheses.
     let whole = format!(r"\A(?:{pattern})\z");
-    let compiled = compile(pattern).and_then(|_| compile(&whole));
+    let compiled = Regex::new(pattern).and_then(|_| Regex::new(&whole));
     let compiled = compiled.map_err(|error| {
         let mut text = "The syntax of the allowedPattern parameter is invalid.".to_owned();
         if ["(?=", "(?!", "(?<=", "(?<!", "(?>"]
@@ -128,7 +122,7 @@ pub(crate) fn check_data_type(data_type: &str, value: &str) -> Result<(), Error>
 /// Refuses parameter policies, which would need a service that watches them. `[{}]` means none.
 pub(crate) fn check_policies(policies: &str) -> Result<(), Error> {
     let parsed: Result<Vec<serde_json::Map<String, serde_json::Value>>, _> =
-        serde_json::from_str(policies);
+        hearth_core::json::from_str(policies);
     match parsed {
         Ok(policies) if policies.iter().all(serde_json::Map::is_empty) => Ok(()),
         Ok(_) => Err(Error::new(

@@ -103,7 +103,7 @@ async fn register(
         return refused(&Refusal::InvalidName);
     }
     const FORMAT: &str = "InvalidRequestFormat";
-    let wanted: Register = match serde_json::from_slice(&body) {
+    let wanted: Register = match hearth_core::json::from_slice(&body) {
         Ok(wanted) => wanted,
         Err(error) => return forbidden(FORMAT, error.to_string()),
     };

@@ -39,6 +39,7 @@ impl Render<'_> {
     /// Whether a condition holds. Every value but `false` is true, even an empty text. Velocity
     /// never takes a literal or a sum as true.
     pub(super) fn is_true(&mut self, condition: &Expression) -> Result<bool, Fault> {
+        self.heap.spend(1)?;
         Ok(match condition {
             Expression::Bool(value) => *value,
             Expression::Reference(reference) => {
@@ -92,7 +93,7 @@ impl Render<'_> {
         match step {
             Step::Field(name) => match value {
                 Value::Input => Ok(if &**name == "body" {
-                    self.input.body()
+                    self.input.body(&self.heap)?
                 } else {
                     Value::Null
                 }),
@@ -132,6 +133,9 @@ impl Render<'_> {
 
     /// Returns values for arguments and collections, where a block is its text.
     pub(super) fn settled(&mut self, expressions: &[Expression]) -> Result<Vec<Value>, Fault> {
+        self.heap
+            .memory
+            .check(self.depth * expressions.len() * size_of::<Value>())?;
         let mut values = Vec::with_capacity(expressions.len());
         for expression in expressions {
             let value = self.value(expression)?;
@@ -173,8 +177,9 @@ impl Render<'_> {
             return Ok(Value::Null);
         };
         let length = first.abs_diff(*last).saturating_add(1);
-        self.heap
-            .spend_entries(usize::try_from(length).unwrap_or(usize::MAX))?;
+        // No rendering has the work for more entries, so a larger number need not be exact.
+        let length = u32::try_from(length).unwrap_or(u32::MAX);
+        self.heap.spend_copies(length as usize)?;
         let items = if first <= last {
             (*first..=*last).map(Value::Int).collect()
         } else {
@@ -189,6 +194,7 @@ impl Render<'_> {
         first: &Expression,
         others: &[(Operator, Expression)],
     ) -> Result<Value, Fault> {
+        self.heap.spend(others.len() / 4)?;
         let is_logic = others
             .iter()
             .all(|(operator, _)| matches!(operator, Operator::And | Operator::Or));
@@ -222,8 +228,8 @@ impl Render<'_> {
             Operator::GreaterOrEqual => Value::Bool(order.is_some_and(|order| order.is_ge())),
             Operator::Add if is_text(left) || is_text(right) => {
                 let (left, right) = (self.text(left)?, self.text(right)?);
-                self.heap.spend_text(left.len() + right.len())?;
-                Value::Text(format!("{left}{right}").into())
+                self.heap.grow("", left.len() + right.len())?;
+                self.heap.new_text(&format!("{left}{right}"))?
             }
             _ => calculate(left, operator, right)?,
         })

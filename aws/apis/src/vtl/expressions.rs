@@ -3,7 +3,7 @@
 use super::cursor::Cursor;
 use super::parse::Parser;
 use super::syntax::{Expression, OPERATORS, Reference, Step};
-use super::{Fault, deeper};
+use super::{Fault, NAME_MAX, deeper};
 
 impl Parser<'_, '_> {
     /// Reads `$name`, `$!name` or `${name}` with its steps. Other text at `$` is not a reference,
@@ -257,7 +257,8 @@ fn begins_arguments(c: char) -> bool {
 fn identifier<'t>(cursor: &mut Cursor<'t>) -> Option<&'t str> {
     let starts = |c: char| c.is_ascii_alphabetic() || c == '_';
     cursor.peek().filter(|c| starts(*c))?;
-    Some(cursor.take(|c| c.is_ascii_alphanumeric() || matches!(c, '_' | '-')))
+    let name = cursor.take(|c| c.is_ascii_alphanumeric() || matches!(c, '_' | '-'));
+    (name.len() <= NAME_MAX).then_some(name)
 }
 
 /// Replaces `\uXXXX`, the only escape that Velocity 1.7 knows.

@@ -54,12 +54,12 @@ const COMPARISONS: [(&str, Comparison); 8] = [
 ];
 
 /// Reads a filter with its parentheses.
-pub(super) fn read(cursor: &mut Cursor<'_>) -> Result<Filter, Fault> {
+pub(super) fn read(cursor: &mut Cursor<'_>, depth: usize) -> Result<Filter, Fault> {
     cursor.skip_spaces();
     if cursor.peek() != Some('(') {
         return Err(broken(cursor));
     }
-    either(cursor, 0)
+    either(cursor, depth)
 }
 
 fn broken(cursor: &Cursor<'_>) -> Fault {
@@ -135,10 +135,10 @@ fn operand(cursor: &mut Cursor<'_>, depth: usize) -> Result<Operand, Fault> {
         return Ok(Operand::Text(text));
     }
     if cursor.eat("@") {
-        return Path::read(cursor).map(Operand::Here);
+        return Path::read(cursor, depth).map(Operand::Here);
     }
     if cursor.eat("$") {
-        return Path::read(cursor).map(Operand::Root);
+        return Path::read(cursor, depth).map(Operand::Root);
     }
     if cursor.eat("[") {
         let mut items = Vec::new();
@@ -204,7 +204,10 @@ pub(super) fn holds(
         Filter::Not(filter) => holds(heap, filter, root, here).map(|holds| !holds),
         Filter::Has(operand) => Ok(value(heap, operand, root, here)?.is_some()),
         Filter::Matches(operand, pattern) => Ok(match value(heap, operand, root, here)? {
-            Some(Value::Text(text)) => heap.pattern(pattern, &text)?.is_match(&text),
+            Some(Value::Text(text)) => heap
+                .pattern(pattern, &text)?
+                .searcher(&text)?
+                .is_match(&text),
             _ => false,
         }),
         Filter::Compare(left, comparison, right) => {
@@ -224,7 +227,10 @@ fn value(
     Ok(Some(match operand {
         Operand::Here(path) => return path.find_from(heap, root, here),
         Operand::Root(path) => return path.find(heap, root),
-        Operand::Text(text) => Value::text(text),
+        Operand::Text(text) => {
+            heap.spend_text(text.len())?;
+            heap.new_text(text)?
+        }
         Operand::Number(number) => Value::Float(*number),
         Operand::Bool(value) => Value::Bool(*value),
         Operand::Null => Value::Null,
@@ -251,6 +257,10 @@ fn compare(
             Comparison::NotEqual | Comparison::NotIn
         ));
     };
+    heap.spend(1)?;
+    if let Value::Text(text) = left {
+        heap.spend_text(text.len())?;
+    }
     let order = match (number(left), number(right), left, right) {
         (Some(left), Some(right), _, _) => left.partial_cmp(&right),
         (_, _, Value::Text(left), Value::Text(right)) => Some(left.cmp(right)),
@@ -260,7 +270,7 @@ fn compare(
     let is_in = || match right {
         Value::List(list) => heap[*list].items.iter().try_fold(false, |found, item| {
             let is_item = compare(heap, Some(left), Comparison::Equal, Some(item))?;
-            Ok(found || is_item)
+            Ok::<_, Fault>(found || is_item)
         }),
         _ => Ok(false),
     };

@@ -25,10 +25,14 @@ const UNPADDED: GeneralPurpose = GeneralPurpose::new(
         .with_decode_allow_trailing_bits(true),
 );
 
+const PASS_THROUGH_MIN_BYTES: usize = 256 << 10;
+
 /// The payload and the parameters of a request.
 #[derive(Debug)]
 pub(super) struct Input<'a> {
     body: &'a str,
+    /// The payload as a value, as soon as the template asked for it.
+    text: Option<Value>,
     /// The maps `path`, `querystring` and `header`.
     parameters: Value,
     /// The payload as JSON, as soon as the template asked for it.
@@ -41,13 +45,28 @@ impl<'a> Input<'a> {
         let body = if body.is_empty() { "{}" } else { body };
         Self {
             body,
+            text: None,
             parameters,
             document: None,
         }
     }
 
-    pub(super) fn body(&self) -> Value {
-        Value::text(self.body)
+    pub(super) fn body(&mut self, heap: &Heap) -> Result<Value, Fault> {
+        match &self.text {
+            Some(text) => Ok(text.clone()),
+            None => Ok(self.text.insert(heap.new_text(self.body)?).clone()),
+        }
+    }
+
+    /// Whether the payload is a large JSON collection that the template has not parsed or changed.
+    /// `$input.json('$')` then returns it as it is, because its parsed form may not fit in memory.
+    fn can_pass_through(&self, heap: &Heap) -> Result<bool, Fault> {
+        if self.document.is_some() || self.body.len() < PASS_THROUGH_MIN_BYTES {
+            return Ok(false);
+        }
+        heap.spend_text(self.body.len())?;
+        let is_json = serde_json::from_str::<serde::de::IgnoredAny>(self.body).is_ok();
+        Ok(is_json && self.body.trim_start().starts_with(['{', '[']))
     }
 
     pub(super) fn call(
@@ -57,19 +76,23 @@ impl<'a> Input<'a> {
         arguments: &[Value],
     ) -> Result<Value, Fault> {
         Ok(match (name, arguments) {
-            ("getBody", []) => self.body(),
+            ("getBody", []) => self.body(heap)?,
             ("params", []) => self.parameters.clone(),
             ("params", [name]) => {
                 let name = heap.print(name)?;
+                heap.spend_text(name.len() * 4 + 256)?;
                 self.parameter(heap, &name)
             }
             ("path", [path]) => self.find(heap, path)?.unwrap_or(Value::Null),
+            ("json", [Value::Text(path)]) if &**path == "$" && self.can_pass_through(heap)? => {
+                self.body(heap)?
+            }
             ("json", [path]) => match self.find(heap, path)? {
                 None | Some(Value::Null) => Value::text("\"\""),
                 Some(value) => {
                     let mut out = String::new();
                     json::write(heap, &mut out, &value, false)?;
-                    Value::Text(out.into())
+                    heap.new_text(&out)?
                 }
             },
             _ => Value::Null,
@@ -82,7 +105,7 @@ impl<'a> Input<'a> {
             None => self.document.insert(json::read(heap, self.body)?).clone(),
         };
         let path = heap.print(path)?;
-        heap.spend_text(path.len())?;
+        heap.spend(path.len())?;
         Path::parse(&path)?.find(heap, &document)
     }
 
@@ -120,6 +143,12 @@ pub(super) fn util(heap: &mut Heap, name: &str, arguments: &[Value]) -> Result<V
     };
     let text = heap.print(argument)?;
     heap.spend_text(text.len().saturating_mul(2))?;
+    // A character that is escaped takes up to six bytes, and `urlEncode` makes a second copy.
+    if matches!(name, "escapeJavaScript" | "urlEncode") {
+        let escaped = text.bytes().filter(|byte| !byte.is_ascii_alphanumeric());
+        let escaped = escaped.filter(|byte| name == "urlEncode" || !(b' '..=b'~').contains(byte));
+        heap.memory.check(text.len() + 5 * escaped.count())?;
+    }
     let new = match name {
         "escapeJavaScript" => escape(&text),
         "parseJson" => return json::read(heap, &text),
@@ -135,7 +164,7 @@ pub(super) fn util(heap: &mut Heap, name: &str, arguments: &[Value]) -> Result<V
         _ => return Ok(Value::Null),
     };
     heap.spend_text(new.len())?;
-    Ok(Value::Text(new.into()))
+    heap.new_text(&new)
 }
 
 /// Decodes base64 of both alphabets, with line ends or without.

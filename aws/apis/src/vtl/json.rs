@@ -42,9 +42,12 @@ impl Reader<'_, '_> {
         match self.cursor.peek() {
             Some('{') => self.map(depth),
             Some('[') => self.list(depth),
-            Some('"' | '\'') => self.quoted().map(|text| Value::text(&text)),
+            Some('"' | '\'') => {
+                let text = self.quoted()?;
+                self.heap.new_text(&text)
+            }
             Some(':' | '}' | ']') => Err(self.fault()),
-            _ => Ok(plain(self.cursor.take(|c| !ends.contains(&c)))),
+            _ => plain(self.heap, self.cursor.take(|c| !ends.contains(&c))),
         }
     }
 
@@ -56,13 +59,15 @@ impl Reader<'_, '_> {
             match self.cursor.peek() {
                 None => return Err(self.fault()),
                 Some(']') => break,
-                Some(_) => items.push(self.value(&[',', ']'], depth)?),
+                Some(_) => {
+                    self.heap.spend_entries(1)?;
+                    items.push(self.value(&[',', ']'], depth)?);
+                }
             }
         }
         self.cursor.next();
-        self.heap.spend_entries(items.len())?;
         let is_json = true;
-        Ok(self.heap.add_list(List { items, is_json }))
+        self.heap.add_list(List { items, is_json })
     }
 
     fn map(&mut self, depth: usize) -> Result<Value, Fault> {
@@ -81,10 +86,13 @@ impl Reader<'_, '_> {
                 return Err(self.fault());
             }
             let value = self.value(&[',', '}'], depth)?;
-            entries.insert(Key::Text(key.into()), value);
+            self.heap.spend_entries(1)?;
+            entries.insert(Key::Text(self.heap.memory.text(&key)?), value);
         }
         self.cursor.next();
-        self.heap.new_map(entries).map(Value::Map)
+        let map = self.heap.new_map(IndexMap::new())?;
+        self.heap[map].entries = entries;
+        Ok(Value::Map(map))
     }
 
     /// Moves over spaces and commas. More commas than needed are no error.
@@ -137,7 +145,7 @@ impl Reader<'_, '_> {
 }
 
 /// Returns the value of a text without quotes.
-fn plain(text: &str) -> Value {
+fn plain(heap: &Heap, text: &str) -> Result<Value, Fault> {
     let text = text.trim();
     let digits = text.strip_prefix('-').unwrap_or(text);
     let is_number = digits.starts_with(|c: char| c.is_ascii_digit())
@@ -145,18 +153,18 @@ fn plain(text: &str) -> Value {
         && digits
             .chars()
             .all(|c| c.is_ascii_digit() || matches!(c, '.' | 'e' | 'E' | '+' | '-'));
-    match text {
+    Ok(match text {
         "null" => Value::Null,
         "true" => Value::Bool(true),
         "false" => Value::Bool(false),
         "NaN" => Value::Float(f64::NAN),
         _ if is_number => {
             let int = text.parse().map(Value::Int);
-            int.or_else(|_| text.parse().map(Value::Float))
-                .unwrap_or_else(|_| Value::text(text))
+            let number = int.or_else(|_| text.parse().map(Value::Float));
+            number.or_else(|_| heap.new_text(text))?
         }
-        _ => Value::text(text),
-    }
+        _ => heap.new_text(text)?,
+    })
 }
 
 /// Writes a value. The library escapes slashes in lists that are printed, but not in documents,
@@ -182,7 +190,7 @@ struct Writer<'h> {
 impl Writer<'_> {
     fn value(&self, out: &mut String, value: &Value, depth: usize) -> Result<(), Fault> {
         let depth = deeper(depth)?;
-        self.heap.spend(1)?;
+        self.heap.grow(out, 0)?;
         match value {
             Value::Bool(value) => out.push_str(if *value { "true" } else { "false" }),
             Value::Int(value) => write_number(out, value),
@@ -216,7 +224,7 @@ impl Writer<'_> {
     }
 
     fn text(&self, out: &mut String, text: &str) -> Result<(), Fault> {
-        self.heap.spend_text(text.len())?;
+        self.heap.grow(out, text.len())?;
         out.push('"');
         for c in text.chars() {
             match c {
@@ -228,6 +236,7 @@ impl Writer<'_> {
                 '\r' => out.push_str("\\r"),
                 '\t' => out.push_str("\\t"),
                 '\0'..='\u{1f}' | '\u{7f}'..='\u{9f}' | '\u{2000}'..='\u{20ff}' => {
+                    self.heap.grow(out, 8)?;
                     out.push_str(&format!("\\u{:04X}", u32::from(c)));
                 }
                 _ => out.push(c),

@@ -100,8 +100,8 @@ pub(super) fn set_index(
 
 /// Sets an entry and returns the old value.
 pub(super) fn put(heap: &mut Heap, map: MapId, key: Key, value: Value) -> Result<Value, Fault> {
-    heap.spend_entries(1)?;
     let old = heap[map].entries.insert(key, value);
+    heap.spend_entries(usize::from(old.is_none()))?;
     Ok(old.unwrap_or(Value::Null))
 }
 
@@ -158,7 +158,7 @@ fn ask_list(
         ("indexOf", [item]) => position(find(heap, items, item)?),
         ("lastIndexOf", [item]) => {
             let reversed: Vec<Value> = items.iter().rev().cloned().collect();
-            heap.spend_entries(reversed.len())?;
+            heap.spend_copies(reversed.len())?;
             position(find(heap, &reversed, item)?.map(|found| items.len() - 1 - found))
         }
         ("subList", [Value::Int(from), Value::Int(to)]) => {
@@ -191,7 +191,8 @@ fn change_list(
         }
         ("add", [Value::Int(position), item]) => {
             let place = bounded(position, length + 1)?;
-            heap.spend_entries(1 + (length - place) / 8)?;
+            heap.spend_entries(1)?;
+            heap.spend(length - place)?;
             heap[list].items.insert(place, item.clone());
             Value::text("")
         }
@@ -213,6 +214,7 @@ fn change_list(
         ("remove", [item]) => {
             let found = find(heap, &heap[list].items, item)?;
             if let Some(place) = found {
+                heap.spend((length - place) / 8)?;
                 heap[list].items.remove(place);
             }
             Value::Bool(found.is_some())
@@ -249,7 +251,7 @@ fn ask_map(
         }
         ("containsValue", [value]) => {
             let values: Vec<Value> = entries.values().cloned().collect();
-            heap.spend_entries(values.len())?;
+            heap.spend_copies(values.len())?;
             let has_value = find(heap, &values, value)?.is_some();
             return Ok(Some(Value::Bool(has_value)));
         }
@@ -285,6 +287,9 @@ fn change_map(
         ("putAll", [Value::Map(others)]) => {
             let others = heap[*others].entries.clone();
             heap.spend_entries(others.len())?;
+            for key in others.keys() {
+                heap.key(&key.value())?;
+            }
             heap[map].entries.extend(others);
             Value::text("")
         }

@@ -5,6 +5,7 @@
 //!
 //! - `parse` and `expressions` read text into the tree of `syntax`.
 //! - `render` and `evaluate` run the tree. The methods of strings, lists and maps are in `methods`.
+//! - `memory` counts the bytes that a rendering holds.
 //! - `functions` has `$input` and `$util`. `json` reads and writes JSON, and `path` is JSONPath.
 //!
 //! AWS runs Apache Velocity with two changes that this module has too. A reference without a value
@@ -16,6 +17,7 @@ mod expressions;
 mod filter;
 mod functions;
 mod json;
+mod memory;
 mod methods;
 mod parse;
 mod path;
@@ -30,6 +32,7 @@ mod value;
 use std::collections::BTreeMap;
 use std::fmt;
 
+use hearth_core::bounded::{LimitExceeded, memory_limit};
 use serde_json::{Map, Value};
 
 use syntax::{Block, Macro};
@@ -38,10 +41,13 @@ use value::Heap;
 /// Bytes of a template. AWS: "Mapping template size: 300 KB".
 /// <https://docs.aws.amazon.com/apigateway/latest/developerguide/api-gateway-execution-service-limits-table.html>
 const TEMPLATE_MAX: usize = 300 * 1024;
-/// The work that one rendering may do, besides 2 for each byte of the payload. A step costs 1, an
-/// entry of a collection 8, and 8 bytes of text 1. An endless template ends within a second, and
-/// payloads of 10 MB fit.
-const WORK_MAX: usize = 10_000_000;
+/// The most references and directives of a template. Each takes up to 300 bytes when parsed.
+const MARKS_MAX: usize = 25_000;
+/// Bytes of a name in a template. Names are hashed at each use.
+const NAME_MAX: usize = 256;
+/// The work that one rendering may do, besides 1 for each byte of the payload. A step costs 1, an
+/// entry of a collection 8, and 8 bytes of text 1. An endless template ends within a second.
+const WORK_MAX: usize = 5_000_000;
 /// Levels of blocks, expressions, calls and collections inside one another.
 const DEPTH_MAX: usize = 60;
 
@@ -117,11 +123,7 @@ impl Template {
     /// Reads a template.
     pub fn parse(text: &str) -> Result<Self, Broken> {
         let mut macros = BTreeMap::new();
-        let nodes = if text.len() > TEMPLATE_MAX {
-            Err(Fault::new("The template is larger than 300 KB"))
-        } else {
-            parse::template(text, &mut macros, None)
-        };
+        let nodes = parse::template(text, &mut macros, None);
         Ok(Self {
             nodes: nodes.map_err(|fault| fault.locate(text))?,
             text: text.to_owned(),
@@ -131,12 +133,13 @@ impl Template {
 
     /// Applies the template to a request.
     pub fn render(&self, request: &Request<'_>) -> Result<Rendered, Broken> {
-        let work = WORK_MAX.saturating_add(request.body.len().saturating_mul(2));
+        let work = WORK_MAX.saturating_add(request.body.len());
         self.render_within(work, request)
     }
 
     fn render_within(&self, work: usize, request: &Request<'_>) -> Result<Rendered, Broken> {
-        render::template(&self.nodes, &self.macros, request, Heap::new(work))
+        let heap = Heap::new(work, memory_limit(request.body.len()));
+        render::template(&self.nodes, &self.macros, request, heap)
             .map_err(|fault| fault.locate(&self.text))
     }
 }
@@ -173,6 +176,12 @@ impl Overrides {
 struct Fault {
     message: String,
     at: Option<usize>,
+}
+
+impl From<LimitExceeded> for Fault {
+    fn from(_: LimitExceeded) -> Self {
+        Self::new("The template takes too long")
+    }
 }
 
 impl Fault {

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use super::cursor::{Cursor, is_word_char};
 use super::syntax::{Block, Call, Expression, Macro, Node, Reference};
-use super::{Fault, deeper};
+use super::{Fault, MARKS_MAX, NAME_MAX, TEMPLATE_MAX, deeper};
 
 /// Names that `\#` escapes.
 const DIRECTIVES: [&str; 14] = [
@@ -26,6 +26,14 @@ pub(super) fn template(
     macros: &mut BTreeMap<String, Macro>,
     origin: Option<usize>,
 ) -> Result<Block, Fault> {
+    if text.len() > TEMPLATE_MAX {
+        return Err(Fault::new("The template is larger than 300 KB"));
+    }
+    if text.matches(['$', '#']).count() > MARKS_MAX {
+        return Err(Fault::new(
+            "The template has too many references and directives",
+        ));
+    }
     let mut parser = Parser {
         cursor: Cursor::new(text),
         macros,
@@ -383,7 +391,7 @@ fn word<'t>(cursor: &mut Cursor<'t>) -> Option<&'t str> {
     let mut ahead = cursor.clone();
     let is_formal = ahead.eat("{");
     let name = ahead.take(is_word_char);
-    let is_name = name.starts_with(|c: char| !c.is_ascii_digit());
+    let is_name = name.starts_with(|c: char| !c.is_ascii_digit()) && name.len() <= NAME_MAX;
     if !is_name || (is_formal && !ahead.eat("}")) {
         return None;
     }

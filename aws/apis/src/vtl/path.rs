@@ -6,10 +6,13 @@
 
 use indexmap::IndexMap;
 
-use super::Fault;
 use super::cursor::Cursor;
 use super::filter::{self, Filter};
 use super::value::{Heap, Key, List, Value};
+use super::{Fault, deeper};
+
+/// Bytes of a path. A path may come from the request.
+const PATH_MAX: usize = 8 << 10;
 
 #[derive(Debug)]
 pub(super) struct Path {
@@ -49,15 +52,18 @@ impl Token {
 impl Path {
     /// Reads a path.
     pub(super) fn parse(text: &str) -> Result<Self, Fault> {
+        if text.len() > PATH_MAX {
+            return Err(Fault::new("The JSONPath is too long"));
+        }
         let text = text.trim();
         let mut cursor = Cursor::new(text);
         let path = if cursor.eat("$") || cursor.eat("@") {
-            Self::read(&mut cursor)?
+            Self::read(&mut cursor, 0)?
         } else {
             let text = format!("$.{text}");
             let mut cursor = Cursor::new(&text);
             cursor.eat("$");
-            return Self::read(&mut cursor)?.check(&cursor, &text);
+            return Self::read(&mut cursor, 0)?.check(&cursor, &text);
         };
         path.check(&cursor, text)
     }
@@ -74,7 +80,8 @@ impl Path {
     }
 
     /// Reads the steps of a path behind `$` or `@`, as far as they go.
-    pub(super) fn read(cursor: &mut Cursor<'_>) -> Result<Self, Fault> {
+    pub(super) fn read(cursor: &mut Cursor<'_>, depth: usize) -> Result<Self, Fault> {
+        let depth = deeper(depth)?;
         let mut tokens = Vec::new();
         loop {
             let mut ahead = cursor.clone();
@@ -84,7 +91,7 @@ impl Path {
                 return Ok(Self { tokens });
             }
             let token = match ahead.peek() {
-                Some('[') => brackets(&mut ahead)?,
+                Some('[') => brackets(&mut ahead, depth)?,
                 _ => name(&mut ahead),
             };
             let Some(token) = token else {
@@ -115,6 +122,8 @@ impl Path {
             let mut next = Vec::new();
             for value in &found {
                 heap.spend(1)?;
+                heap.memory
+                    .check((found.len() + next.len()) * size_of::<Value>())?;
                 if joins_names {
                     next.extend(select(heap, value, token)?);
                 } else {
@@ -135,7 +144,7 @@ impl Path {
             items: found,
             is_json: true,
         };
-        Ok(Some(heap.add_list(list)))
+        heap.add_list(list).map(Some)
     }
 }
 
@@ -144,6 +153,7 @@ fn select(heap: &mut Heap, value: &Value, token: &Token) -> Result<Option<Value>
     let (Value::Map(map), Token::Names(names)) = (value, token) else {
         return Ok(None);
     };
+    heap.spend(names.len())?;
     let entries = &heap[*map].entries;
     if let [name] = names.as_slice() {
         return Ok(entries.get(name).cloned());
@@ -165,12 +175,12 @@ fn step(
 ) -> Result<(), Fault> {
     match (token, value) {
         (Token::Names(names), Value::Map(map)) => {
-            heap.spend_entries(names.len())?;
+            heap.spend_copies(names.len())?;
             let entries = &heap[*map].entries;
             next.extend(names.iter().filter_map(|name| entries.get(name)).cloned());
         }
         (Token::Positions(positions), Value::List(list)) => {
-            heap.spend_entries(positions.len())?;
+            heap.spend_copies(positions.len())?;
             let items = &heap[*list].items;
             let found = positions
                 .iter()
@@ -182,6 +192,7 @@ fn step(
             let bound = |place: i64| index(place, items.len()).unwrap_or(0).min(items.len());
             let from = from.map_or(0, bound);
             let to = to.map_or(items.len(), bound);
+            heap.spend_copies(to.saturating_sub(from))?;
             next.extend(items.get(from..to).into_iter().flatten().cloned());
         }
         (Token::All, value) => next.extend(children(heap, value)?),
@@ -220,7 +231,7 @@ fn children(heap: &Heap, value: &Value) -> Result<Vec<Value>, Fault> {
         Value::Map(map) => heap[*map].entries.values().cloned().collect(),
         _ => Vec::new(),
     };
-    heap.spend_entries(children.len())?;
+    heap.spend_copies(children.len())?;
     Ok(children)
 }
 
@@ -228,7 +239,9 @@ fn children(heap: &Heap, value: &Value) -> Result<Vec<Value>, Fault> {
 fn descend(heap: &Heap, value: &Value, next: &mut Vec<Value>) -> Result<(), Fault> {
     let mut waiting = vec![value.clone()];
     while let Some(value) = waiting.pop() {
-        heap.spend_entries(1)?;
+        heap.spend_copies(1)?;
+        heap.memory
+            .check((waiting.len() + next.len()) * size_of::<Value>())?;
         waiting.extend(children(heap, &value)?.into_iter().rev());
         next.push(value);
     }
@@ -248,7 +261,7 @@ fn name(cursor: &mut Cursor<'_>) -> Option<Token> {
     (!name.is_empty()).then(|| Token::Names(vec![Key::text(name)]))
 }
 
-fn brackets(cursor: &mut Cursor<'_>) -> Result<Option<Token>, Fault> {
+fn brackets(cursor: &mut Cursor<'_>, depth: usize) -> Result<Option<Token>, Fault> {
     cursor.eat("[");
     cursor.skip_spaces();
     let token = match cursor.peek() {
@@ -258,7 +271,7 @@ fn brackets(cursor: &mut Cursor<'_>) -> Result<Option<Token>, Fault> {
         }
         Some('?') => {
             cursor.next();
-            Token::Where(filter::read(cursor)?)
+            Token::Where(filter::read(cursor, depth)?)
         }
         Some('\'' | '"') => {
             let mut names = Vec::new();

@@ -16,6 +16,9 @@ const ROUNDS_MAX: usize = 1_000;
 /// Bytes of the result. AWS: "Payload size: 10 MB".
 const OUTPUT_MAX: usize = 10 << 20;
 
+/// Bytes of a parsed template for each byte of its text, in a dense template.
+const PARSED_BYTES: usize = 64;
+
 /// The state of one rendering.
 pub(super) struct Render<'a> {
     pub(super) heap: Heap,
@@ -140,7 +143,8 @@ fn member(
     };
     let mut text = String::new();
     json::write(heap, &mut text, &value, false)?;
-    serde_json::from_str(&text).map_err(|_| Fault::new(format!("$context.{name} is no JSON")))
+    hearth_core::json::from_str(&text)
+        .map_err(|_| Fault::new(format!("$context.{name} is no JSON")))
 }
 
 impl Render<'_> {
@@ -155,6 +159,7 @@ impl Render<'_> {
         if out.len() + text.len() > OUTPUT_MAX {
             return Err(Fault::new("The result is larger than 10 MB"));
         }
+        self.heap.memory.reserve(text.len())?;
         out.push_str(text);
         Ok(())
     }
@@ -163,12 +168,14 @@ impl Render<'_> {
     pub(super) fn block_text(&mut self, block: &Block) -> Result<Arc<str>, Fault> {
         let mut out = String::new();
         self.is_stopped |= self.block(block, &mut out)? == Flow::Stop;
-        Ok(out.into())
+        self.heap.memory.release(out.len());
+        self.heap.memory.text(&out)
     }
 
     fn block(&mut self, nodes: &[Node], out: &mut String) -> Result<Flow, Fault> {
         self.deeper()?;
         for node in nodes {
+            self.heap.spend(1)?;
             let mut flow = self.node(node, out)?;
             if self.is_stopped {
                 flow = Flow::Stop;
@@ -217,6 +224,7 @@ impl Render<'_> {
                 let text = self.value(text)?;
                 let text = self.text(&text)?;
                 self.heap.spend(text.len())?;
+                self.heap.memory.reserve(text.len() * PARSED_BYTES)?;
                 let block = parse::template(&text, &mut BTreeMap::new(), Some(self.at))?;
                 return self.block(&block, out);
             }
@@ -252,6 +260,7 @@ impl Render<'_> {
             }
             _ => return Ok(Flow::Next),
         };
+        self.heap.spend(items.len() / 4)?;
         let depth = self.loops.len();
         let before = self.variables.get(name).cloned();
         let mut flow = Flow::Next;
@@ -286,6 +295,10 @@ impl Render<'_> {
             self.write(out, &call.source)?;
             return Ok(Flow::Next);
         };
+        self.heap.spend(4 * found.parameters.len())?;
+        self.heap
+            .memory
+            .check(self.depth * found.parameters.len() * PARSED_BYTES)?;
         let mut arguments = Vec::new();
         for argument in &call.arguments {
             arguments.push(self.value(argument)?);

@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use hearth_core::bounded::regex::Regex;
+
 use super::Fault;
 use super::value::{Heap, Value};
 
@@ -13,19 +15,24 @@ pub(super) fn call(
     arguments: &[Value],
 ) -> Result<Value, Fault> {
     heap.spend_text(text.len())?;
+    for argument in arguments {
+        if let Value::Text(argument) = argument {
+            heap.spend_text(argument.len())?;
+        }
+    }
     if let Some(value) = ask(text, name, arguments)? {
         return Ok(value);
     }
     if let Some(new) = change(heap, text, name, arguments)? {
         heap.spend_text(new.len())?;
-        return Ok(Value::Text(new.into()));
+        return heap.new_text(&new);
     }
     match (name, arguments) {
         ("split", [Value::Text(pattern)]) => split(heap, text, pattern, 0),
         ("split", [Value::Text(pattern), Value::Int(limit)]) => split(heap, text, pattern, *limit),
         ("matches", [Value::Text(pattern)]) => {
             let pattern = heap.pattern(&format!("^(?:{pattern})$"), text)?;
-            Ok(Value::Bool(pattern.is_match(text)))
+            Ok(Value::Bool(pattern.searcher(text)?.is_match(text)))
         }
         ("join", [Value::Text(separator), Value::List(list)]) => {
             let items = heap[*list].items.clone();
@@ -92,7 +99,9 @@ fn change(
             part.to_owned()
         }
         ("replace", [Value::Text(old), Value::Text(new)]) => {
-            heap.spend_text(text.matches(&**old).count().saturating_mul(new.len()))?;
+            let count = text.matches(&**old).count();
+            heap.spend(count / 4)?;
+            heap.grow(text, count.saturating_mul(new.len()))?;
             text.replace(&**old, new)
         }
         ("replaceAll", [Value::Text(pattern), Value::Text(new)]) => {
@@ -116,9 +125,14 @@ fn replace(
     let pattern = heap.pattern(pattern, text)?;
     let mut out = String::new();
     let mut end = 0;
-    for found in pattern.captures_iter(text).take(matches_max) {
+    for found in pattern
+        .searcher(text)?
+        .captures_iter(text)
+        .take(matches_max)
+    {
         let whole = found.get_match();
-        heap.spend_text(new.len() + whole.len())?;
+        spend_search(heap, &pattern, text.len() - whole.end())?;
+        heap.grow(&out, new.len() + whole.len())?;
         out.push_str(&text[end..whole.start()]);
         end = whole.end();
         let mut characters = new.chars().peekable();
@@ -131,7 +145,7 @@ fn replace(
                     let group = group.filter(|group| *group < found.len());
                     let group = group.ok_or_else(|| Fault::new("Illegal group reference"))?;
                     let text = found.get(group).map_or("", |found| found.as_str());
-                    heap.spend_text(text.len())?;
+                    heap.grow(&out, text.len())?;
                     out.push_str(text);
                 }
                 c => out.push(c),
@@ -142,24 +156,31 @@ fn replace(
     Ok(out)
 }
 
+/// Counts the work for one of many searches, after whose match `rest` bytes remain.
+fn spend_search(heap: &Heap, pattern: &Regex, rest: usize) -> Result<(), Fault> {
+    let rescanned = if pattern.may_rescan() { rest / 32 } else { 0 };
+    heap.spend(2 + rescanned)
+}
+
 /// Splits a text. Without a limit, empty parts at the end are left out.
 fn split(heap: &mut Heap, text: &str, pattern: &str, limit: i128) -> Result<Value, Fault> {
     let pattern = heap.pattern(pattern, text)?;
     let parts_max = usize::try_from(limit).ok().filter(|limit| *limit > 0);
     let mut parts = Vec::new();
     let mut start = 0;
-    for found in pattern.find_iter(text) {
+    for found in pattern.searcher(text)?.find_iter(text) {
+        spend_search(heap, &pattern, text.len() - found.end())?;
         if parts_max.is_some_and(|max| parts.len() + 1 >= max) {
             break;
         }
         if found.end() == 0 || (found.is_empty() && found.start() == text.len()) {
             continue;
         }
-        heap.spend_entries(1)?;
-        parts.push(Value::text(&text[start..found.start()]));
+        heap.memory.check(parts.len() * 2 * size_of::<Value>())?;
+        parts.push(heap.new_text(&text[start..found.start()])?);
         start = found.end();
     }
-    parts.push(Value::text(&text[start..]));
+    parts.push(heap.new_text(&text[start..])?);
     let is_blank = |part: &Value| matches!(part, Value::Text(part) if part.is_empty());
     while limit == 0 && parts.len() > 1 && parts.last().is_some_and(is_blank) {
         parts.pop();
@@ -171,11 +192,11 @@ fn join(heap: &mut Heap, separator: &str, items: &[Value]) -> Result<Value, Faul
     let mut out = String::new();
     for (i, item) in items.iter().enumerate() {
         let text = heap.print(item)?;
-        heap.spend_text(separator.len() + text.len())?;
+        heap.grow(&out, separator.len() + text.len())?;
         out.push_str(if i == 0 { "" } else { separator });
         out.push_str(&text);
     }
-    Ok(Value::Text(out.into()))
+    heap.new_text(&out)
 }
 
 fn units(text: &str) -> usize {

@@ -446,6 +446,28 @@ fn hostile_templates_end_with_an_error() {
     }
 }
 
+#[test]
+fn filters_in_filters_have_a_limit_of_their_depth() {
+    let template = format!("$input.path('${}')", "[?(@".repeat(2_000));
+    assert!(render(&template, BODY).contains("levels of nesting"));
+}
+
+#[test]
+fn only_texts_in_use_count_as_memory() {
+    let body = "a".repeat(100_000);
+    let dropped = "#foreach($i in [1..150])#set($s = $input.body + $i)#end$s.length()";
+    assert_eq!(render(dropped, &body), "100003");
+    let kept = "#set($l = [])#foreach($i in [1..150])$l.add($input.body.concat('b'))#end";
+    assert!(render(kept, &body).contains("too much memory"));
+}
+
+#[test]
+fn a_large_document_passes_through_without_being_parsed() {
+    let body = format!("[{}0]", r#"{"":0},"#.repeat(100_000));
+    assert_eq!(render("$input.json('$')", &body), body);
+    assert!(render("$input.json('$[0]')", &body).contains("too much memory"));
+}
+
 proptest! {
     /// Any mix of the language's parts is rendered or refused, without a panic.
     #[test]

@@ -8,15 +8,20 @@ use std::fmt::Write;
 use std::ops::{Index, IndexMut};
 use std::sync::Arc;
 
+use hearth_core::bounded::regex::Regex;
 use indexmap::IndexMap;
-use regex::Regex;
 
+use super::memory::Memory;
 use super::patterns::Patterns;
 use super::syntax::Block;
 use super::{Fault, deeper, json};
 
-/// Work for an entry of a list or a map, which takes up to 80 bytes.
+/// Work for an entry of a list or a map, and its bytes with a short text.
 const ENTRY: usize = 8;
+const ENTRY_BYTES: usize = 80;
+/// Bytes of a list or a map besides its entries.
+const LIST_BYTES: usize = 96;
+const MAP_BYTES: usize = 320;
 
 #[derive(Clone, Debug)]
 pub(super) enum Value {
@@ -72,6 +77,7 @@ pub(super) struct Heap {
     maps: Vec<Entries>,
     patterns: Patterns,
     work_left: Cell<usize>,
+    pub(super) memory: Memory,
 }
 
 impl Value {
@@ -125,13 +131,14 @@ impl IndexMut<MapId> for Heap {
 }
 
 impl Heap {
-    /// Makes a heap for a rendering that may do some work.
-    pub(super) fn new(work: usize) -> Self {
+    /// Makes a heap for a rendering that may do some work and hold some bytes.
+    pub(super) fn new(work: usize, bytes: usize) -> Self {
         Self {
             lists: Vec::new(),
             maps: Vec::new(),
             patterns: Patterns::default(),
             work_left: Cell::new(work),
+            memory: Memory::new(bytes),
         }
     }
 
@@ -150,14 +157,31 @@ impl Heap {
         self.spend(1 + bytes / 8)
     }
 
-    /// Counts the work for entries of lists and maps.
+    /// Counts the work for appending to a buffer, and checks that the result fits.
+    pub(super) fn grow(&self, buffer: &str, bytes: usize) -> Result<(), Fault> {
+        self.spend_text(bytes)?;
+        self.memory.check(buffer.len().saturating_add(bytes))
+    }
+
+    /// Counts the work and the memory for entries of lists and maps.
     pub(super) fn spend_entries(&self, entries: usize) -> Result<(), Fault> {
-        self.spend(1 + entries.saturating_mul(ENTRY))
+        self.spend(entries.saturating_mul(ENTRY).saturating_add(1))?;
+        self.memory.reserve(entries * ENTRY_BYTES)
+    }
+
+    /// Counts the work for entries that are copied and dropped again.
+    pub(super) fn spend_copies(&self, entries: usize) -> Result<(), Fault> {
+        self.spend(1 + entries * ENTRY)?;
+        self.memory.check(entries * size_of::<Value>())
+    }
+
+    pub(super) fn new_text(&self, text: &str) -> Result<Value, Fault> {
+        self.memory.text(text).map(Value::Text)
     }
 
     /// Returns a regular expression for use on a text.
-    pub(super) fn pattern(&mut self, java: &str, text: &str) -> Result<Regex, Fault> {
-        let (pattern, work) = self.patterns.get(java, text.len())?;
+    pub(super) fn pattern(&mut self, java: &str, text: &str) -> Result<Arc<Regex>, Fault> {
+        let (pattern, work) = self.patterns.get(java, text.len(), &self.memory)?;
         self.spend(work)?;
         Ok(pattern)
     }
@@ -168,16 +192,18 @@ impl Heap {
             items,
             is_json: false,
         };
-        Ok(self.add_list(list))
+        self.add_list(list)
     }
 
-    pub(super) fn add_list(&mut self, list: List) -> Value {
+    pub(super) fn add_list(&mut self, list: List) -> Result<Value, Fault> {
+        self.memory.reserve(LIST_BYTES)?;
         self.lists.push(list);
-        Value::List(ListId(self.lists.len() - 1))
+        Ok(Value::List(ListId(self.lists.len() - 1)))
     }
 
     pub(super) fn new_map(&mut self, entries: IndexMap<Key, Value>) -> Result<MapId, Fault> {
         self.spend_entries(entries.len())?;
+        self.memory.reserve(MAP_BYTES)?;
         self.maps.push(Entries {
             entries,
             is_context: false,
@@ -236,7 +262,10 @@ impl Heap {
         Ok(match value {
             Value::Bool(key) => Key::Bool(*key),
             Value::Int(key) => Key::Int(*key),
-            Value::Text(key) => Key::Text(key.clone()),
+            Value::Text(key) => {
+                self.spend_text(key.len())?;
+                Key::Text(key.clone())
+            }
             _ => Key::Text(self.print(value)?),
         })
     }
@@ -249,21 +278,21 @@ impl Heap {
             value => {
                 let mut out = String::new();
                 self.print_to(&mut out, value, 0)?;
-                Ok(out.into())
+                self.memory.text(&out)
             }
         }
     }
 
     fn print_to(&self, out: &mut String, value: &Value, depth: usize) -> Result<(), Fault> {
         let depth = deeper(depth)?;
-        self.spend(1)?;
+        self.grow(out, 0)?;
         match value {
             Value::Null => out.push_str("null"),
             Value::Bool(value) => out.push_str(if *value { "true" } else { "false" }),
             Value::Int(value) => write(out, value),
             Value::Float(value) => out.push_str(&float(*value)),
             Value::Text(text) => {
-                self.spend_text(text.len())?;
+                self.grow(out, text.len())?;
                 out.push_str(text);
             }
             Value::List(list) if self[*list].is_json => json::write(self, out, value, true)?,
@@ -338,7 +367,10 @@ impl Heap {
                 let (a, b) = (&self[*a].items, &self[*b].items);
                 let mut is_equal = a.len() == b.len();
                 for (a, b) in a.iter().zip(b) {
-                    is_equal = is_equal && self.is_equal_at(a, b, depth)?;
+                    if !is_equal {
+                        break;
+                    }
+                    is_equal = self.is_equal_at(a, b, depth)?;
                 }
                 is_equal
             }
@@ -346,6 +378,7 @@ impl Heap {
                 let (a, b) = (&self[*a].entries, &self[*b].entries);
                 let mut is_equal = a.len() == b.len();
                 for (key, a) in a {
+                    self.key(&key.value())?;
                     is_equal = is_equal
                         && match b.get(key) {
                             Some(b) => self.is_equal_at(a, b, depth)?,

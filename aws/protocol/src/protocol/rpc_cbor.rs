@@ -70,8 +70,7 @@ pub(crate) fn members(operation: &Operation, body: &[u8]) -> Result<Map<String, 
     let Some(shape) = operation.input.filter(|_| !body.is_empty()) else {
         return Ok(Map::new());
     };
-    let value = ciborium::from_reader::<Cbor, _>(body).ok().and_then(read);
-    let value = value.ok_or_else(|| ApiError::serialization("The body is not valid CBOR."))?;
+    let value = read(cbor::parse(body)?).ok_or_else(cbor::malformed)?;
     rest_json::check(shape, &value)?;
     match value {
         Value::Object(members) => Ok(members),

@@ -50,7 +50,8 @@ impl Prelude {
             };
         };
         let mut body = self.read.split_off(at + END.len());
-        let said: Said<'_> = serde_json::from_slice(&self.read[..at]).map_err(|_| Malformed)?;
+        let said: Said<'_> =
+            hearth_bounded::json::from_slice(&self.read[..at]).map_err(|_| Malformed)?;
         // AWS's client for Rust, and so its web adapter, writes a repeated header as a list.
         let head = Head::said(said, UNNAMED, true)?;
         body.extend_from_slice(rest);

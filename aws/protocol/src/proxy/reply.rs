@@ -121,7 +121,7 @@ impl Reply {
     /// The answer is no valid response.
     pub fn of_format_1(payload: &[u8], unnamed: &'static str) -> Result<Self, Malformed> {
         let mut answer: Map<String, Value> =
-            serde_json::from_slice(payload).map_err(|_| Malformed)?;
+            hearth_bounded::json::from_slice(payload).map_err(|_| Malformed)?;
         if answer.get("statusCode").is_none_or(Value::is_null) {
             return Err(Malformed);
         }
@@ -155,7 +155,7 @@ impl Reply {
     }
 
     fn said(text: &str, unnamed: &'static str, has_lists: bool) -> Result<Self, Malformed> {
-        let said: Said<'_> = serde_json::from_str(text).map_err(|_| Malformed)?;
+        let said: Said<'_> = hearth_bounded::json::from_str(text).map_err(|_| Malformed)?;
         let body = said.body.map_or("null", RawValue::get);
         let is_base64 = said.is_base64.unwrap_or_default();
         let head = Head::said(said, unnamed, has_lists)?;

@@ -173,7 +173,9 @@ fn check_place(input: &'static Shape, good: &Value, place: &Place) -> usize {
             assert_eq!(violation.path, place.path, "{at}");
         }
         let is_reported = |text: &String| violations.iter().any(|v| v.text.starts_with(text));
-        if let Some(text) = expected(place, &value, &constraint) {
+        // The middle of a long value is left out.
+        let text = expected(place, &value, &constraint);
+        if let Some(text) = text.filter(|text| text.len() < 4_096) {
             assert!(is_reported(&text), "{at}: {text} not in {violations:?}");
         }
         assert!(

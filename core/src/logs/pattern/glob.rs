@@ -1,39 +1,19 @@
 //! Texts with asterisks: "Use the asterisk ("*") as a wild card to match text."
 
+use hearth_bounded::wildcard::{self, Token};
+
 /// A text in which an asterisk stands for any text, the empty one included.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Glob {
-    first: String,
-    /// The text after each asterisk; the last one ends the whole text.
-    after: Vec<String>,
-}
+pub(super) struct Glob(Vec<Token<'static>>);
 
 impl Glob {
     pub(super) fn new(text: &str) -> Self {
-        let mut parts = text.split('*').map(str::to_owned);
-        let first = parts.next().unwrap_or_default();
-        let after = parts.collect();
-        Self { first, after }
+        Self(wildcard::between(text.split('*').map(str::to_owned)))
     }
 
-    /// Whether the whole text matches. Each part is searched once, after the part before it.
+    /// Whether the whole text matches.
     pub(super) fn matches(&self, text: &str) -> bool {
-        let Some((last, middle)) = self.after.split_last() else {
-            return text == self.first;
-        };
-        let Some(rest) = text.strip_prefix(self.first.as_str()) else {
-            return false;
-        };
-        let Some(mut rest) = rest.strip_suffix(last.as_str()) else {
-            return false;
-        };
-        for part in middle {
-            let Some((_, behind)) = rest.split_once(part.as_str()) else {
-                return false;
-            };
-            rest = behind;
-        }
-        true
+        wildcard::matches(&self.0, text)
     }
 }
 

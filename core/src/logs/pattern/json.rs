@@ -46,7 +46,7 @@ impl Json {
         if !line.trim_start().starts_with(['{', '[']) {
             return false;
         }
-        let Ok(root) = serde_json::from_str::<Value>(line) else {
+        let Ok(root) = crate::json::from_str::<Value>(line) else {
             return false;
         };
         self.0.holds(&|condition| condition.holds(&root))
@@ -62,7 +62,7 @@ impl Json {
 
     /// Returns the texts of the values that selectors name.
     pub(super) fn extract(line: &str, references: &[&str]) -> Vec<Option<String>> {
-        let root: Value = serde_json::from_str(line).unwrap_or_default();
+        let root: Value = crate::json::from_str(line).unwrap_or_default();
         let selected = references
             .iter()
             .map(|text| Selector::read(text)?.text(&root));

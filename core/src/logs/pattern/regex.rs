@@ -4,11 +4,10 @@
 use std::iter::Peekable;
 use std::str::Chars;
 
+use hearth_bounded::regex as bounded;
+
 use super::PatternError;
 
-/// Largest size of a compiled expression, bytes. Ours: the size limits the time to match each byte
-/// of a line.
-const COMPILED_MAX_BYTES: usize = 256 << 10;
 /// Largest number in `{m,n}`. Ours.
 const REPEAT_MAX: u32 = 1_000;
 
@@ -20,7 +19,7 @@ const OPERATORS: &str = "^$?[]{}|\\*+.";
 
 /// A valid regular expression.
 #[derive(Clone, Debug)]
-pub(super) struct Regex(::regex::Regex);
+pub(super) struct Regex(bounded::Regex);
 
 impl Regex {
     /// Reads the text between percent signs.
@@ -33,13 +32,9 @@ impl Regex {
             return Err(bad("it is empty".to_owned()));
         }
         let translated = translate(text).map_err(|reason| bad(reason.to_owned()))?;
-        let compiled = ::regex::RegexBuilder::new(&translated)
-            .size_limit(COMPILED_MAX_BYTES)
-            .dfa_size_limit(COMPILED_MAX_BYTES)
-            .build();
-        let compiled = compiled.map_err(|error| {
+        let compiled = bounded::Regex::new(&translated).map_err(|error| {
             bad(match error {
-                ::regex::Error::CompiledTooBig(_) => "it is too large".to_owned(),
+                bounded::Error::CompiledTooBig(_) => "it is too large".to_owned(),
                 other => {
                     let text = other.to_string();
                     text.lines().last().unwrap_or_default().to_owned()

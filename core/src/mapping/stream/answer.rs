@@ -46,7 +46,7 @@ impl Verdict {
     /// "If your response returns multiple `batchItemFailures`, Lambda uses the lowest sequence
     /// number as the checkpoint. Lambda then retries all records starting from that checkpoint."
     pub fn of(response: &[u8], batch: &Batch, rules: &StreamRules) -> Self {
-        let answer: Result<WindowAnswer<'_>, _> = serde_json::from_slice(response);
+        let answer: Result<WindowAnswer<'_>, _> = crate::json::from_slice(response);
         let state = answer.ok().map(|answer| answer.state.get().to_owned());
         // "If the response doesn't contain a state property, Lambda considers this a failed
         // invocation."

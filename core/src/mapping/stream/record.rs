@@ -115,7 +115,7 @@ impl KinesisRecord {
         let passes = filters.is_empty() || {
             let mut seen = serde_json::to_value(&part).unwrap_or_default();
             let data = STANDARD.decode(&self.data).unwrap_or_default();
-            let data = serde_json::from_slice::<Value>(&data);
+            let data = crate::json::from_slice::<Value>(&data);
             let is_text = data.is_err();
             if let Ok(data) = data {
                 seen["data"] = data;

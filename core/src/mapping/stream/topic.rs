@@ -133,7 +133,7 @@ impl KafkaTopic {
         let passes = filters.is_empty() || {
             let mut seen = serde_json::to_value(&entry).unwrap_or_default();
             let value = record.value.as_deref().unwrap_or_default();
-            let value = serde_json::from_slice::<Value>(value);
+            let value = crate::json::from_slice::<Value>(value);
             let is_text = value.is_err();
             if let Ok(value) = value {
                 seen["value"] = value;

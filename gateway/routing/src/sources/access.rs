@@ -42,7 +42,7 @@ impl Secrets<'_> {
         let support = support.ok_or_else(|| unusable("the gateway starts".to_owned()))?;
         let text = support.secret(self.account, self.role, arn).await;
         let text = text.map_err(unusable)?;
-        let members = serde_json::from_str(&text);
+        let members = hearth_core::json::from_str(&text);
         Ok(Secret {
             arn: arn.to_owned(),
             members: members.map_err(|_| unusable("it is no JSON object".to_owned()))?,

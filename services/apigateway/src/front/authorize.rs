@@ -8,9 +8,9 @@ use bytes::Bytes;
 use hearth_aws_apis::authorization::{INVOKE, verify_signature};
 use hearth_aws_apis::jwt::{self, Keys, Refused, Wanted};
 use hearth_aws_protocol::codes as shared;
+use hearth_core::bounded::regex::Regex;
 use hearth_core::policy::Said;
 use hearth_kit::Error;
-use regex::Regex;
 use serde_json::{Map, Value, json};
 
 use super::decision::{Decision, Decisions};
@@ -299,7 +299,7 @@ async fn decision(
     let invoked = invoke(exchange, (uri, credentials), &source, payload).await;
     let invoked = invoked.map_err(|_| Refusal::broken_authorizer())?;
     if invoked.is_error {
-        let error: Value = serde_json::from_slice(&invoked.payload).unwrap_or_default();
+        let error: Value = hearth_core::json::from_slice(&invoked.payload).unwrap_or_default();
         return Err(match error["errorMessage"].as_str() {
             // "If the token is 'unauthorized', the function returns a 401 error."
             Some("Unauthorized") => Refusal::unauthorized(),

@@ -30,7 +30,7 @@ pub(super) struct Decision {
 impl Decision {
     /// Reads the answer of a function. `None`: it has another form.
     pub(super) fn read(payload: &[u8]) -> Option<Self> {
-        let decision: Self = serde_json::from_slice(payload).ok()?;
+        let decision: Self = hearth_core::json::from_slice(payload).ok()?;
         // "You cannot set a JSON object or array as a valid value of any key in the context map."
         let mut values = decision.context.iter().flat_map(Map::values);
         let is_flat = !values.any(|value| value.is_array() || value.is_object());

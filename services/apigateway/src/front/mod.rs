@@ -78,6 +78,7 @@ impl View {
 pub(crate) fn front() -> Front {
     Front {
         name: "ExecuteApi",
+        body_max_bytes: Front::API_BODY_MAX_BYTES,
         owner: address::owner,
         serve: |cx, request| Box::pin(serve(cx, request)) as Served<'_>,
     }

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use hearth_aws_apis::mapping::Mapping;
 use hearth_aws_apis::vtl::Template;
+use hearth_core::bounded::regex::Regex;
 use hearth_core::policy::Policy;
-use regex::Regex;
 use serde_json::{Map, Value};
 
 use super::binary::MediaTypes;
@@ -122,7 +122,7 @@ impl Program {
         }
         // A stored policy that cannot be parsed must not leave the API open.
         let policy = api.text("policy").map(|text| {
-            let parsed = serde_json::from_str(text).or_else(|_| serde_json::from_str(DENY_ALL));
+            let parsed = hearth_core::json::from_str(text).or_else(|_| hearth_core::json::from_str(DENY_ALL));
             parsed.expect("DENY_ALL is a policy")
         });
         Self {

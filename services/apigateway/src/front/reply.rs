@@ -33,7 +33,7 @@ const REMAPPED: [&str; 4] = ["connection", "content-length", "date", "server"];
 /// Otherwise AWS sends the text in base64 as it is.
 pub(super) fn response(payload: &[u8], takes_binary: bool) -> Result<Response<Bytes>, Refusal> {
     let malformed = |()| Refusal::broken(502);
-    let answer: Answer = serde_json::from_slice(payload).map_err(|_| malformed(()))?;
+    let answer: Answer = hearth_core::json::from_slice(payload).map_err(|_| malformed(()))?;
     let mut response = Response::new(Bytes::new());
     *response.status_mut() = status(answer.status_code.as_ref())
         .ok_or(())

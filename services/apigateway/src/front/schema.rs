@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
 
+use hearth_core::bounded::schema::Schema;
 use jsonschema::{Draft, PatternOptions, Validator};
 use serde_json::{Map, Value};
 
@@ -13,14 +14,14 @@ use crate::entity::Entity;
 pub(super) struct Schemas {
     /// The schemas by the names of the models.
     definitions: Value,
-    validators: BTreeMap<String, OnceLock<Option<Validator>>>,
+    validators: BTreeMap<String, OnceLock<Option<(Schema, Validator)>>>,
 }
 
 impl Schemas {
     /// Reads the models of an API.
     pub(super) fn new(models: &BTreeMap<String, Entity>) -> Self {
         let read = models.iter().filter_map(|(name, model)| {
-            let mut schema: Value = serde_json::from_str(model.text("schema")?).ok()?;
+            let mut schema: Value = hearth_core::json::from_str(model.text("schema")?).ok()?;
             refer(&mut schema);
             Some((name.clone(), schema))
         });
@@ -34,16 +35,17 @@ impl Schemas {
         }
     }
 
-    /// Whether a body is as a model says. A model that cannot be read allows nothing.
+    /// Whether a body is as a model says. A model that cannot be read allows nothing, and a
+    /// body whose validation would exceed the limits is rejected.
     pub(super) fn allow(&self, model: &str, body: &Value) -> bool {
         let validator = self.validators.get(model);
         let validator = validator.map(|made| made.get_or_init(|| self.validator(model)));
         validator
             .and_then(Option::as_ref)
-            .is_some_and(|made| made.is_valid(body))
+            .is_some_and(|(schema, made)| schema.check_work(body).is_ok() && made.is_valid(body))
     }
 
-    fn validator(&self, model: &str) -> Option<Validator> {
+    fn validator(&self, model: &str) -> Option<(Schema, Validator)> {
         let mut schema = self.definitions.get(model)?.clone();
         // Beside a reference other members have no effect, so that it gets a level of its own.
         if schema.get("$ref").is_some() {
@@ -56,7 +58,9 @@ impl Schemas {
         let options = jsonschema::options();
         let options = options.with_draft(Draft::Draft4);
         let options = options.with_pattern_options(PatternOptions::regex());
-        options.build(&schema).ok()
+        let schema = Schema::new(schema).ok()?;
+        let validator = options.build(schema.root()).ok()?;
+        Some((schema, validator))
     }
 }
 

@@ -51,7 +51,7 @@ fn is_allowed(exchange: &Exchange<'_>, route: &Route) -> bool {
     // An empty body is an empty object.
     let body = match exchange.body.is_empty() {
         true => Ok(Value::Object(serde_json::Map::new())),
-        false => serde_json::from_slice(&exchange.body),
+        false => hearth_core::json::from_slice(&exchange.body),
     };
     body.is_ok_and(|body| exchange.program.schemas.allow(model, &body))
 }

@@ -102,7 +102,7 @@ impl Exporting<'_> {
             "title": api.text("name"), "description": api.text("description"), "version": version,
         }));
         let schemas = definition.models.iter().filter_map(|(name, model)| {
-            let mut schema: Value = serde_json::from_str(model.text("schema")?).ok()?;
+            let mut schema: Value = hearth_core::json::from_str(model.text("schema")?).ok()?;
             self.refer(&mut schema);
             // The models that every API has are no part of a document.
             (model.text("description") != Some("This is a default error schema model")
@@ -159,7 +159,7 @@ impl Exporting<'_> {
         }
         if let Some(policy) = api
             .text("policy")
-            .and_then(|text| serde_json::from_str(text).ok())
+            .and_then(|text| hearth_core::json::from_str(text).ok())
         {
             document.insert("x-amazon-apigateway-policy".to_owned(), policy);
         }

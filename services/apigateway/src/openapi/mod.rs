@@ -16,6 +16,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use hearth_aws_apis::openapi::{disables_default_endpoint, endpoint_configuration};
+use hearth_core::bounded::yaml::{self, Dialect};
 use hearth_kit::{Context, Error};
 use serde_json::{Map, Value, json};
 
@@ -31,8 +32,9 @@ use crate::resources::RESOURCES_MAX;
 pub(crate) fn read(body: &[u8]) -> Result<Value, Error> {
     let invalid = || bad("Invalid OpenAPI input.");
     let text = std::str::from_utf8(body).map_err(|_| invalid())?;
-    let read = serde_json::from_str::<Value>(text).ok();
-    let read = read.or_else(|| serde_saphyr::from_str(text).ok());
+    let read = yaml::parse(text, Dialect::OpenApi)
+        .ok()
+        .map(|tree| tree.root);
     read.filter(Value::is_object).ok_or_else(invalid)
 }
 

@@ -190,7 +190,7 @@ async fn invoked(
     let function = (uri.as_str(), credentials.as_deref());
     let payload = call_function(asked.cx, function, &source, event.to_string().into());
     let payload = payload.await.ok_or_else(failed)?;
-    serde_json::from_slice(&payload).map_err(|_| failed())
+    hearth_core::json::from_slice(&payload).map_err(|_| failed())
 }
 
 /// Returns the client if the function's answer allows the request. Source:

@@ -242,6 +242,6 @@ fn member(name: &str, value: String) -> Value {
     let is_structure = ["MessageAttributes", "MessageSystemAttributes", "Resources"];
     let read = is_structure
         .contains(&name)
-        .then(|| serde_json::from_str(&value).ok());
+        .then(|| hearth_core::json::from_str(&value).ok());
     read.flatten().unwrap_or_else(|| value.into())
 }

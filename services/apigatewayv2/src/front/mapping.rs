@@ -20,8 +20,11 @@ const IN_QUERY: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'_')
     .remove(b'~');
 
+/// The longest text that is built from several variables, each of which may be the whole body.
+const EXPANDED_MAX_BYTES: usize = 1 << 20;
+
 /// Returns a text with its expressions replaced: `$request.header.a`, or `a${context.stage}b`. An
-/// unknown variable is an empty text.
+/// unknown variable is an empty text, and so is too long a result.
 pub(crate) fn expand(text: &str, variable: impl Fn(&str) -> Option<String>) -> String {
     if let Some(name) = text.strip_prefix('$')
         && !name.starts_with('{')
@@ -36,6 +39,9 @@ pub(crate) fn expand(text: &str, variable: impl Fn(&str) -> Option<String>) -> S
         };
         expanded.push_str(before);
         expanded.push_str(&variable(name).unwrap_or_default());
+        if expanded.len() > EXPANDED_MAX_BYTES {
+            return String::new();
+        }
         rest = after;
     }
     expanded + rest
@@ -47,7 +53,7 @@ pub(crate) fn part_of_body(body: &[u8], path: &str) -> Option<String> {
         .split(['.', '['])
         .map(|step| format!("/{}", step.trim_end_matches(']')))
         .collect();
-    let body: Value = serde_json::from_slice(body).ok()?;
+    let body: Value = hearth_core::json::from_slice(body).ok()?;
     Some(match body.pointer(&pointer)? {
         Value::String(text) => text.clone(),
         other => other.to_string(),

@@ -42,6 +42,7 @@ use crate::sockets;
 pub(crate) fn front() -> Front {
     Front {
         name: "HttpApi",
+        body_max_bytes: Front::API_BODY_MAX_BYTES,
         owner: address::owner,
         serve,
     }

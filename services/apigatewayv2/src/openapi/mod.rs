@@ -5,6 +5,7 @@ mod export;
 mod import;
 
 use hearth_aws_protocol::wire::{Answer, Members};
+use hearth_core::bounded::yaml::{self, Dialect};
 use hearth_kit::{Context, Error, Found, Running, too_many_writers};
 use serde_json::{Value, json};
 
@@ -59,12 +60,8 @@ const INTEGRATION: [(&str, &str); 13] = [
 /// Returns the document in the body of a request, which is JSON or YAML.
 fn document(members: &Object) -> Result<Value, Error> {
     let body = text(members, "Body").unwrap_or_default();
-    let read = match serde_json::from_str(body) {
-        Ok(document) => Some(document),
-        Err(_) => serde_saphyr::from_str(body).ok(),
-    };
-    match read {
-        Some(document @ Value::Object(_)) => Ok(document),
+    match yaml::parse(body, Dialect::OpenApi).map(|tree| tree.root) {
+        Ok(document @ Value::Object(_)) => Ok(document),
         _ => Err(bad_request(
             "Unable to parse API definition because of a malformed input.",
         )),

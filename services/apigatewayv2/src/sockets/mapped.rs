@@ -11,10 +11,10 @@ use hearth_aws_apis::roles::assume_role;
 use hearth_aws_apis::vtl::{self, Template};
 use hearth_aws_apis::{services, web};
 use hearth_aws_protocol::proxy::reply::Reply;
+use hearth_core::bounded::regex::{self, Regex};
 use hearth_kit::Context;
 use http::StatusCode;
 use http::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
-use regex::Regex;
 use serde_json::{Map, Value};
 
 use crate::documents::{Object, text};

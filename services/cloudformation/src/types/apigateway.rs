@@ -295,7 +295,7 @@ async fn rest_api(job: &Job<'_>) -> Result<Physical, Failure> {
     let title = || {
         let body: Option<Value> = body
             .as_ref()
-            .and_then(|body| serde_json::from_str(body).ok());
+            .and_then(|body| hearth_core::json::from_str(body).ok());
         let title = body?.get("info")?.get("title").map(text);
         title.filter(|title| !title.is_empty())
     };

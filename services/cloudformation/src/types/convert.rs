@@ -55,7 +55,7 @@ pub(crate) fn to_shape(value: Value, shape: &Shape) -> Value {
         Kind::Integer { .. } | Kind::Long { .. } | Kind::Double { .. } | Kind::Timestamp => {
             let parsed = value
                 .as_str()
-                .and_then(|text| serde_json::from_str(text.trim()).ok());
+                .and_then(|text| hearth_core::json::from_str(text.trim()).ok());
             parsed.filter(Value::is_number).unwrap_or(value)
         }
         Kind::Boolean => match value.as_str() {

@@ -142,7 +142,7 @@ async fn secret_value(job: &Job<'_>) -> Result<Option<String>, Failure> {
     let (Some(template), Some(key)) = (template, key) else {
         return Ok(Some(password));
     };
-    let mut members: Map<String, Value> = serde_json::from_str(&template).map_err(|_| {
+    let mut members: Map<String, Value> = hearth_core::json::from_str(&template).map_err(|_| {
         Failure::new(
             "InvalidRequest",
             "SecretStringTemplate is not a JSON object.",

@@ -233,7 +233,7 @@ async fn permission(job: &Job<'_>) -> Result<Physical, Failure> {
             .call("events", "DescribeEventBus", json!({ "Name": bus }))
             .await?;
         let policy = found.get("Policy").map(text).unwrap_or_default();
-        let policy: Value = serde_json::from_str(&policy).unwrap_or_default();
+        let policy: Value = hearth_core::json::from_str(&policy).unwrap_or_default();
         let mut all = policy["Statement"].as_array().cloned().unwrap_or_default();
         all.retain(|one| one["Sid"] != id.as_str());
         let mut statement = statement.clone();

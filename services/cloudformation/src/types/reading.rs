@@ -335,7 +335,7 @@ fn as_property(name: &str, value: &Value, shape: Option<&'static Shape>) -> Valu
 /// Returns a document as an object. Those of IAM are escaped as in addresses.
 pub(super) fn document(escaped: &str) -> Value {
     let plain = percent_encoding::percent_decode_str(escaped).decode_utf8_lossy();
-    let parsed = serde_json::from_str::<Value>(&plain).ok();
+    let parsed = hearth_core::json::from_str::<Value>(&plain).ok();
     parsed
         .filter(Value::is_object)
         .unwrap_or_else(|| escaped.into())
@@ -344,7 +344,7 @@ pub(super) fn document(escaped: &str) -> Value {
 /// Returns an attribute with its own type. Those of queues and topics are texts in answers.
 fn typed(name: &str, value: Value) -> Value {
     let text = value.as_str().filter(|_| !name.ends_with("Name"));
-    let parsed = text.and_then(|text| serde_json::from_str::<Value>(text).ok());
+    let parsed = text.and_then(|text| hearth_core::json::from_str::<Value>(text).ok());
     let parsed = parsed.filter(|parsed| parsed.is_number() || parsed.is_boolean());
     parsed.unwrap_or(value)
 }

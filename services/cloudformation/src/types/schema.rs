@@ -44,7 +44,7 @@ impl Schema {
 
     /// Reads an identifier: its parts with `|` between them, or a JSON object.
     pub fn read_identifier(&self, given: &str) -> Option<Map<String, Value>> {
-        if let Ok(Value::Object(parts)) = serde_json::from_str(given) {
+        if let Ok(Value::Object(parts)) = hearth_core::json::from_str(given) {
             let is_whole = self.identifier.iter().all(|name| parts.contains_key(name));
             return is_whole.then_some(parts);
         }

@@ -195,7 +195,7 @@ fn is_final(status: u16) -> bool {
 
 /// Reads the error of a function that broke off.
 pub(super) fn of_function(payload: &[u8]) -> ErrorObject {
-    let document: Value = serde_json::from_slice(payload).unwrap_or_default();
+    let document: Value = hearth_core::json::from_slice(payload).unwrap_or_default();
     let text = |name: &str| {
         document
             .get(name)

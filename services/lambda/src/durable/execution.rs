@@ -190,7 +190,7 @@ impl Output {
     /// Reads the answer of a function.
     pub(super) fn read(payload: &[u8]) -> Self {
         let invalid = |text: &str| Self::Failed(error(INVALID, text));
-        let Ok(Value::Object(answer)) = serde_json::from_slice(payload) else {
+        let Ok(Value::Object(answer)) = hearth_core::json::from_slice(payload) else {
             return invalid("Invalid invocation output.");
         };
         let sent = |name: &str| answer.get(name).filter(|value| !value.is_null());

@@ -192,7 +192,7 @@ fn documents_of_very_many_values_are_refused() {
     assert!(create(&body).is_ok());
     let body = format!(
         r#"{{"FunctionName":"f","Future":[{}0]}}"#,
-        "[0],".repeat(1 << 15)
+        "[0],".repeat(1 << 19)
     );
     assert_eq!(
         create(&body).unwrap_err().code(),

@@ -1,6 +1,7 @@
 //! The functions of queries. Source:
 //! <https://docs.aws.amazon.com/AmazonCloudWatch/latest/logs/CWL_QuerySyntax-operations-functions.html>
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use serde_json::Value as Json;
@@ -11,7 +12,7 @@ use super::value::Value;
 const MANY: usize = 50;
 /// The longest text that a function puts together, bytes. Otherwise a few calls would make a text
 /// that no machine can hold.
-const TEXT_MAX: usize = 1 << 20;
+const TEXT_MAX: usize = 256 << 10;
 
 type Run = for<'a> fn(&[Value<'a>]) -> Value<'a>;
 
@@ -126,12 +127,14 @@ static FUNCTIONS: &[Function] = &[
     row("tomillis", (1, 1), |given| {
         given[0].number().map_or(Value::Missing, Value::Number)
     }),
-    row("jsonparse", (1, 1), |given| {
-        match serde_json::from_str::<Json>(&given[0].shown()) {
+    row(
+        "jsonparse",
+        (1, 1),
+        |given| match hearth_core::json::from_str::<Json>(&given[0].shown()) {
             Ok(json) => Value::of_json(&json).into_owned(),
             Err(_) => Value::Missing,
-        }
-    }),
+        },
+    ),
     row("jsonstringify", (1, 1), |given| {
         textual(given, str::to_owned)
     }),
@@ -181,8 +184,9 @@ fn trimmed<'a>(
     cut: for<'t> fn(&'t str, &dyn Fn(char) -> bool) -> &'t str,
 ) -> Value<'a> {
     let characters = given.get(1).map(Value::shown);
+    let characters: Option<BTreeSet<char>> = characters.map(|all| all.chars().collect());
     let is_cut = |c: char| match &characters {
-        Some(characters) => characters.contains(c),
+        Some(characters) => characters.contains(&c),
         None => c.is_whitespace(),
     };
     textual(given, |text| cut(text, &is_cut).to_owned())

@@ -1,7 +1,7 @@
 //! The commands of a query. Source:
 //! <https://docs.aws.amazon.com/AmazonCloudWatch/latest/logs/CWL_QuerySyntax.html>
 
-use regex::Regex;
+use hearth_core::bounded::regex::{self, Regex};
 
 use super::aggregate::Aggregate;
 use super::read::{Expression, Malformed, Reader};

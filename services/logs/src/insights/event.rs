@@ -32,7 +32,19 @@ pub(super) struct Row {
     json: OnceCell<Option<Json>>,
 }
 
+/// The most bytes of a row with the fields that commands add. The limit is Hearth's own.
+const ROW_MAX_BYTES: usize = 4 << 20;
+
 impl Row {
+    /// Sets a field. A text that would make the row too large is missing instead.
+    pub(super) fn set(&mut self, name: &str, value: Value<'static>) {
+        let value = match value {
+            Value::Text(text) if self.bytes() + text.len() > ROW_MAX_BYTES => Value::Missing,
+            value => value,
+        };
+        self.fields.insert(name.to_owned(), value);
+    }
+
     pub(super) fn of_event(event: Event) -> Self {
         Self {
             event: Some(event),
@@ -78,7 +90,7 @@ impl Row {
             let Value::Text(text) = self.fields.get(field)? else {
                 return None;
             };
-            let json: Json = serde_json::from_str(text).ok()?;
+            let json: Json = hearth_core::json::from_str(text).ok()?;
             member(&json, path).map(Value::into_owned)
         });
         inner.unwrap_or(Value::Missing)
@@ -90,8 +102,7 @@ impl Row {
         let json = self.json.get_or_init(|| {
             let message = &self.event.as_ref()?.message;
             let text = message.get(message.find('{')?..)?;
-            let mut documents = serde_json::Deserializer::from_str(text).into_iter::<Json>();
-            documents.next()?.ok()
+            hearth_core::json::from_prefix(text)
         });
         json.as_ref()
     }

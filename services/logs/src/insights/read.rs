@@ -1,7 +1,7 @@
 //! The reader of expressions, from left to right. Regular expressions and divisions begin alike, so
 //! the commands decide which of them may come next.
 
-use regex::Regex;
+use hearth_core::bounded::regex::{self, Regex};
 
 use super::aggregate::{self, Aggregate};
 use super::call::{self, Function};
@@ -10,9 +10,7 @@ use super::value::Value;
 /// The most parts of all expressions in a query, and the deepest nesting. The limits are Hearth's own.
 const PARTS_MAX: usize = 300;
 const DEPTH_MAX: usize = 32;
-/// The largest size of a compiled regular expression, bytes, and the most of them in a query. The
-/// size also limits the time for each byte of an event.
-const REGEX_MAX_BYTES: usize = 1 << 20;
+/// The most regular expressions of a query.
 const REGEXES_MAX: usize = 20;
 
 /// The reason why a query is not valid.
@@ -239,11 +237,7 @@ impl<'a> Reader<'a> {
     }
 
     pub(super) fn compile(&self, text: &str) -> Result<Regex, Malformed> {
-        let built = regex::RegexBuilder::new(text)
-            .size_limit(REGEX_MAX_BYTES)
-            .dfa_size_limit(REGEX_MAX_BYTES)
-            .build();
-        built.or_else(|error| {
+        Regex::new(text).or_else(|error| {
             let text = error.to_string();
             let reason = text.lines().last().unwrap_or_default();
             self.fault(format!("unsupported regular expression: {reason}"))

@@ -148,7 +148,7 @@ impl Run {
                 (Command::Fields(named), _) => {
                     for (name, expression) in named {
                         let value = expression.value(&row, now_ms).into_owned();
-                        row.fields.insert(name.clone(), value);
+                        row.set(name, value);
                     }
                 }
                 (Command::Filter(filter), _) if !filter.value(&row, now_ms).is_true() => {
@@ -242,7 +242,7 @@ impl Parse {
         for (name, found) in self.names.iter().zip(found.iter().skip(1)) {
             if let (Some(name), Some(found)) = (name, found) {
                 let value = Value::text(found.as_str());
-                row.fields.insert(name.clone(), value);
+                row.set(name, value);
             }
         }
     }
@@ -286,7 +286,7 @@ fn grouped(group: Group, stats: &Stats, now_ms: u64) -> Row {
     // An expression may use the results before it.
     for (name, expression) in &stats.results {
         let value = expression.value(&row, now_ms).into_owned();
-        row.fields.insert(name.clone(), value);
+        row.set(name, value);
     }
     let names = stats.by.iter().map(|(name, _)| name.clone());
     let keys: BTreeMap<String, Value<'static>> = names.zip(group.keys).collect();

@@ -160,7 +160,7 @@ fn wrong(member: &'static str, rule: impl Into<String>) -> InvalidSubscription {
 
 /// Reads the body of a request.
 pub(crate) fn parse(api: Api, body: &[u8]) -> Result<Subscription, InvalidSubscription> {
-    let Ok(Value::Object(request)) = serde_json::from_slice(body) else {
+    let Ok(Value::Object(request)) = hearth_core::json::from_slice(body) else {
         return Err(InvalidSubscription::NotJson);
     };
     let schemas = api.schemas();

@@ -9,17 +9,12 @@ use serde_json::{Map, Value};
 use crate::codes;
 use crate::error::ApiError;
 use crate::model::{Model, Operation, Protocol};
-use crate::protocol::rest_json::{self, jackson};
+use crate::protocol::rest_json;
 use crate::shape::Shape;
 
 const TARGET: &str = "x-amz-target";
 /// The content type of requests and answers, without the protocol's version.
 pub(super) const JSON: &str = "application/x-amz-json-";
-
-/// The characters that are kept at each end of a text about broken constraints.
-///
-/// The text quotes values that may be megabytes long, and the broken constraint is at its end.
-const KEPT_CHARS: usize = 2_048;
 
 /// Returns the version of the protocol and the prefix of the service's targets.
 fn spoken(model: &Model) -> Option<(&'static str, &'static str)> {
@@ -85,44 +80,11 @@ fn parse(shape: &'static Shape, body: &Bytes) -> Result<Map<String, Value>, ApiE
     if body.iter().all(u8::is_ascii_whitespace) {
         return Err(ApiError::serialization("The request has no body."));
     }
-    let value = serde_json::from_slice(body).map_err(|error| {
-        let what = jackson::describe(body, jackson::Quote::Nothing);
-        let text = format!("Could not parse request body into json: {what}");
-        ApiError::serialization(text).with_source(error)
-    })?;
+    let value = rest_json::document(body, codes::SERIALIZATION)?;
     rest_json::check(shape, &value)?;
     match value {
         Value::Object(members) => Ok(members),
         // The check above accepts null.
         _ => Err(ApiError::serialization("Unexpected field type")),
-    }
-}
-
-/// Returns a text without its middle if it is too long.
-pub(crate) fn shortened(text: &str) -> String {
-    let Some((from, _)) = text.char_indices().nth(KEPT_CHARS) else {
-        return text.to_owned();
-    };
-    let Some((to, _)) = text.char_indices().rev().nth(KEPT_CHARS - 1) else {
-        return text.to_owned();
-    };
-    if to <= from {
-        return text.to_owned();
-    }
-    format!("{}...{}", &text[..from], &text[to..])
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_long_text_keeps_both_of_its_ends() {
-        let text = format!("é{}ü", "a".repeat(2 * KEPT_CHARS - 2));
-        assert_eq!(shortened(&text), text);
-        let text = format!("é{}ü", "a".repeat(2 * KEPT_CHARS));
-        let short = shortened(&text);
-        assert_eq!(short.chars().count(), 2 * KEPT_CHARS + 3);
-        assert!(short.starts_with("éa") && short.contains("a...a") && short.ends_with("aü"));
     }
 }

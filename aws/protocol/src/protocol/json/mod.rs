@@ -7,5 +7,5 @@ mod encode;
 mod tests;
 
 pub use decode::is_addressed;
-pub(crate) use decode::{members, operation, shortened};
+pub(crate) use decode::{members, operation};
 pub(crate) use encode::{QUERY_ERROR, encode, encode_error, query_error};

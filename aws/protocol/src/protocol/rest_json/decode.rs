@@ -11,11 +11,6 @@ use crate::error::{ApiError, ErrorCode};
 use crate::router::{Label, query_pairs};
 use crate::shape::{Kind, Location, Member, Shape};
 
-/// The approximate limit of the number of values in a document. It is several times as much as the
-/// largest environments, policies and lists of a request have. In memory each value takes much more
-/// than the two bytes that it may have in the document.
-const MAX_VALUES: usize = 1 << 15;
-
 /// Returns the members of an input, and its raw payload if the body is one.
 ///
 /// `malformed` is the code of a body that is not JSON.
@@ -87,15 +82,16 @@ fn parse(body: &Bytes, malformed: ErrorCode) -> Result<Option<Value>, ApiError> 
     if body.iter().all(u8::is_ascii_whitespace) {
         return Ok(None);
     }
-    // Characters within texts count, too. Large texts are code in base64, which has none of these
-    // characters.
-    let begins_value = |byte: &&u8| matches!(**byte, b',' | b'[' | b'{');
-    if body.iter().filter(begins_value).count() > MAX_VALUES {
-        return Err(ApiError::request_entity_too_large(
-            "The request's document has too many values.",
-        ));
-    }
-    serde_json::from_slice(body).map(Some).map_err(|error| {
+    document(body, malformed).map(Some)
+}
+
+/// Parses the JSON body of any protocol. `malformed` is the code of a body that is not JSON.
+pub(crate) fn document(body: &[u8], malformed: ErrorCode) -> Result<Value, ApiError> {
+    hearth_bounded::json::from_slice(body).map_err(|error| {
+        // Any JSON is a `Value`, so only the limit on its size is an error about the data.
+        if error.is_data() {
+            return ApiError::too_many_values();
+        }
         let what = jackson::describe(body, jackson::Quote::Nothing);
         let text = format!("Could not parse request body into json: {what}");
         ApiError::new(malformed, text).with_source(error)

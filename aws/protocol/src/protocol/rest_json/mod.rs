@@ -6,6 +6,6 @@ pub mod jackson;
 mod names;
 mod types;
 
-pub(crate) use decode::assemble;
+pub(crate) use decode::{assemble, document};
 pub use encode::{encode, encode_error};
 pub(crate) use types::{check, from_text};

@@ -1,0 +1,78 @@
+//! The memory of one rendering.
+//!
+//! Lists and maps stay until the rendering ends. Long texts are freed earlier: a loop that appends
+//! to a text builds many copies and holds one. So they are tracked, and count only while in use.
+
+use std::cell::{Cell, RefCell};
+use std::sync::Arc;
+
+use super::Fault;
+
+/// Shorter texts are not tracked. The charge for the entry that holds one covers it.
+const TRACKED_MIN_BYTES: usize = 48;
+/// Bytes of a tracked text besides its content.
+const TEXT_BYTES: usize = 64;
+
+#[derive(Debug)]
+pub(super) struct Memory {
+    limit: usize,
+    used: Cell<usize>,
+    texts: RefCell<Vec<Arc<str>>>,
+    /// The number of texts that collections of unused ones have visited.
+    visited: Cell<usize>,
+}
+
+impl Memory {
+    pub(super) fn new(limit: usize) -> Self {
+        Self {
+            limit,
+            used: Cell::new(0),
+            texts: RefCell::default(),
+            visited: Cell::new(0),
+        }
+    }
+
+    /// Fails unless a temporary buffer of this size fits. Unused texts are freed if needed.
+    pub(super) fn check(&self, bytes: usize) -> Result<(), Fault> {
+        let fits = || self.used.get().saturating_add(bytes) <= self.limit;
+        // Near the limit each allocation would visit all texts.
+        if !fits() && self.visited.get() < self.limit {
+            let mut texts = self.texts.borrow_mut();
+            self.visited.set(self.visited.get() + texts.len());
+            texts.retain(|text| {
+                let is_used = Arc::strong_count(text) > 1;
+                if !is_used {
+                    self.release(TEXT_BYTES + text.len());
+                }
+                is_used
+            });
+        }
+        match fits() {
+            true => Ok(()),
+            false => Err(Fault::new("The template needs too much memory")),
+        }
+    }
+
+    pub(super) fn reserve(&self, bytes: usize) -> Result<(), Fault> {
+        self.check(bytes)?;
+        self.used.set(self.used.get() + bytes);
+        Ok(())
+    }
+
+    pub(super) fn release(&self, bytes: usize) {
+        self.used.set(self.used.get().saturating_sub(bytes));
+    }
+
+    /// Creates a text, which counts until its last user has dropped it.
+    pub(super) fn text(&self, text: &str) -> Result<Arc<str>, Fault> {
+        if text.len() < TRACKED_MIN_BYTES {
+            return Ok(text.into());
+        }
+        // The original exists until the copy is complete.
+        self.check(2 * text.len())?;
+        self.reserve(TEXT_BYTES + text.len())?;
+        let text: Arc<str> = text.into();
+        self.texts.borrow_mut().push(Arc::clone(&text));
+        Ok(text)
+    }
+}

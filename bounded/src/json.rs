@@ -1,0 +1,220 @@
+//! JSON with a limit on the memory of the parsed document.
+//!
+//! The 7 bytes `{"":0},` take 700 bytes as a [`Value`], so a limit on the text is not enough. A scan
+//! that builds no values estimates the memory first. serde_json itself limits the depth to 128.
+
+use serde::Deserialize;
+use serde::de::Error as _;
+use serde_json::{Error, Value};
+
+use crate::memory_limit;
+
+/// Bytes of an object's first B-tree node, which has room for `NODE_MEMBERS` members.
+pub const OBJECT_BYTES: usize = 640;
+const NODE_MEMBERS: usize = 11;
+/// Bytes of each further member. Nodes may be half empty.
+const MEMBER_BYTES: usize = 128;
+/// Bytes of an array's first allocation, which has room for `FIRST_ELEMENTS` elements.
+pub const ARRAY_BYTES: usize = 144;
+const FIRST_ELEMENTS: usize = 4;
+/// Bytes of each further element, with the average spare capacity.
+pub const ELEMENT_BYTES: usize = 48;
+/// Bytes that the allocator needs for a string, besides its content.
+pub const STRING_BYTES: usize = 32;
+
+/// A text of this length cannot reach the limit, so it is not scanned.
+const UNSCANNED_MAX_BYTES: usize = 64 << 10;
+/// The levels that the scan keeps apart. serde_json builds no deeper values.
+const LEVELS_MAX: usize = 128;
+
+/// Parses a document like `serde_json::from_slice`.
+///
+/// # Errors
+/// The text is not JSON of this type, or its parsed form would exceed [`memory_limit`].
+pub fn from_slice<'a, T: Deserialize<'a>>(text: &'a [u8]) -> Result<T, Error> {
+    check(text)?;
+    serde_json::from_slice(text)
+}
+
+/// Parses a document like `serde_json::from_str`.
+///
+/// # Errors
+/// As [`from_slice`].
+pub fn from_str<'a, T: Deserialize<'a>>(text: &'a str) -> Result<T, Error> {
+    check(text.as_bytes())?;
+    serde_json::from_str(text)
+}
+
+/// Parses the document at the start of a text, and ignores the rest.
+#[must_use]
+pub fn from_prefix(text: &str) -> Option<Value> {
+    check(text.as_bytes()).ok()?;
+    let mut documents = serde_json::Deserializer::from_str(text).into_iter();
+    documents.next()?.ok()
+}
+
+/// Whether the parsed form of a text would exceed [`memory_limit`].
+#[must_use]
+pub fn is_too_large(text: &[u8]) -> bool {
+    text.len() > UNSCANNED_MAX_BYTES && parsed_size(text) > memory_limit(text.len())
+}
+
+fn check(text: &[u8]) -> Result<(), Error> {
+    match is_too_large(text) {
+        true => Err(Error::custom("the document has too many values")),
+        false => Ok(()),
+    }
+}
+
+/// An open object or array in the scan.
+#[derive(Clone, Copy)]
+struct Level {
+    is_object: bool,
+    entries: usize,
+}
+
+/// Estimates the bytes of a text as a [`Value`]. The text need not be valid. The scan stops as soon
+/// as the estimate exceeds [`memory_limit`].
+#[must_use]
+pub fn parsed_size(text: &[u8]) -> usize {
+    let limit = memory_limit(text.len());
+    let mut levels: Vec<Level> = Vec::new();
+    let (mut size, mut at, mut untracked) = (0, 0, 0_usize);
+    while at < text.len() && size <= limit {
+        let byte = text[at];
+        at += 1;
+        match byte {
+            b'"' => {
+                let length = string_length(&text[at..]);
+                size += STRING_BYTES + length;
+                at += length + 1;
+            }
+            // Empty collections allocate nothing.
+            b'{' | b'[' if matches!(text.get(at), Some(b'}' | b']')) => at += 1,
+            b'{' | b'[' => {
+                let is_object = byte == b'{';
+                size += entry_size(is_object, 0);
+                match levels.len() < LEVELS_MAX {
+                    true => levels.push(Level {
+                        is_object,
+                        entries: 1,
+                    }),
+                    false => untracked += 1,
+                }
+            }
+            b'}' | b']' if untracked > 0 => untracked -= 1,
+            b'}' | b']' => drop(levels.pop()),
+            b',' => {
+                if let Some(level) = levels.last_mut() {
+                    size += entry_size(level.is_object, level.entries);
+                    level.entries += 1;
+                }
+            }
+            _ => {}
+        }
+    }
+    size
+}
+
+/// Returns the bytes before the closing quotation mark, or all bytes if there is none.
+fn string_length(text: &[u8]) -> usize {
+    let mut at = 0;
+    while let Some(found) = text
+        .get(at..)
+        .and_then(|rest| memchr::memchr2(b'"', b'\\', rest))
+    {
+        at += found;
+        if text[at] == b'"' {
+            return at;
+        }
+        at += 2;
+    }
+    text.len()
+}
+
+/// Returns the bytes by which a collection with `before` entries grows with one more.
+pub(crate) fn entry_size(is_object: bool, before: usize) -> usize {
+    match (is_object, before) {
+        (true, 0) => OBJECT_BYTES,
+        (true, NODE_MEMBERS) => 2 * OBJECT_BYTES,
+        (true, 1..NODE_MEMBERS) | (false, 1..FIRST_ELEMENTS) => 0,
+        (true, _) => MEMBER_BYTES,
+        (false, 0 | FIRST_ELEMENTS) => ARRAY_BYTES,
+        (false, _) => ELEMENT_BYTES,
+    }
+}
+
+/// Estimates the bytes that a copy of a value allocates.
+#[must_use]
+pub fn size_of(value: &Value) -> usize {
+    match value {
+        Value::String(text) => STRING_BYTES + text.len(),
+        Value::Array(items) => {
+            let sizes = items.iter().enumerate();
+            sizes
+                .map(|(at, item)| entry_size(false, at) + size_of(item))
+                .sum()
+        }
+        Value::Object(members) => {
+            let sizes = members.iter().enumerate().map(|(at, (name, member))| {
+                entry_size(true, at) + STRING_BYTES + name.len() + size_of(member)
+            });
+            sizes.sum()
+        }
+        Value::Null | Value::Bool(_) | Value::Number(_) => 0,
+    }
+}
+
+/// Returns the levels of collections in a value.
+#[must_use]
+pub fn depth_of(value: &Value) -> usize {
+    match value {
+        Value::Array(items) => 1 + items.iter().map(depth_of).max().unwrap_or(0),
+        Value::Object(members) => 1 + members.values().map(depth_of).max().unwrap_or(0),
+        _ => 0,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn list(item: &str, count: usize) -> String {
+        format!("[{}]", vec![item; count].join(","))
+    }
+
+    #[test]
+    fn dense_documents_are_rejected() {
+        for item in [r#"{"":0}"#, "0", "[0]", r#""a""#] {
+            let text = list(item, (2 << 20) / (item.len() + 1));
+            let error = from_str::<Value>(&text).unwrap_err();
+            assert_eq!(error.to_string(), "the document has too many values");
+        }
+    }
+
+    #[test]
+    fn the_largest_batch_of_log_events_is_accepted() {
+        let text = list(r#"{"timestamp":1700000000000,"message":"a"}"#, 10_000);
+        assert!(from_str::<Value>(&text).is_ok());
+    }
+
+    #[test]
+    fn punctuation_in_strings_is_not_counted() {
+        let text = Value::from(list(r#"{"\\":0}"#, 100_000)).to_string();
+        assert!(parsed_size(text.as_bytes()) < 2 * text.len());
+    }
+
+    #[test]
+    fn unscanned_documents_cannot_reach_the_limit() {
+        let item = format!("{}0{}", r#"{"":"#.repeat(100), "}".repeat(100));
+        let text = list(&item, UNSCANNED_MAX_BYTES / item.len());
+        assert!(parsed_size(text.as_bytes()) < memory_limit(0));
+    }
+
+    #[test]
+    fn the_scan_agrees_with_the_size_of_the_value() {
+        let text = r#"{"a":[1,2,3,4,5,6,{},[]],"bc":{"d":"efg"}}"#;
+        let value: Value = from_str(text).unwrap();
+        assert_eq!(parsed_size(text.as_bytes()), size_of(&value));
+    }
+}

@@ -1,0 +1,206 @@
+//! Regular expressions with limits on their size and on the work of a search.
+//!
+//! The `regex` crate does not backtrack, but the worst case of a search is still the size of the
+//! pattern times the length of the text. A search with too large a product is not started.
+
+pub use ::regex::{Captures, Error, escape};
+use regex_syntax::hir::{Hir, HirKind};
+
+use crate::LimitExceeded;
+
+const PATTERN_MAX_BYTES: usize = 8 << 10;
+const COMPILED_MAX_BYTES: usize = 1 << 20;
+const CACHE_MAX_BYTES: usize = 256 << 10;
+/// The most Unicode classes of a pattern. The parser builds a table of kilobytes for each.
+const UNICODE_CLASSES_MAX: usize = 64;
+/// The most classes of a case-insensitive pattern with ranges beyond ASCII. The parser folds each
+/// character of a range, which takes milliseconds.
+const FOLDED_CLASSES_MAX: usize = 16;
+/// The largest product of positions and capture groups, which is the size of a search's tables.
+const SLOTS_MAX: usize = 100_000;
+/// The most steps of one search. A step takes up to 20 ns.
+pub const WORK_MAX: usize = 32_000_000;
+
+/// A compiled pattern. As in Java and RE2, the classes `\d`, `\s` and `\w` are ASCII.
+#[derive(Clone, Debug)]
+pub struct Regex {
+    compiled: ::regex::Regex,
+    weight: usize,
+    may_rescan: bool,
+}
+
+impl Regex {
+    /// Compiles a pattern.
+    ///
+    /// # Errors
+    /// The pattern is invalid or too large, or has look-around or back references.
+    pub fn new(pattern: &str) -> Result<Self, Error> {
+        let too_large = Error::CompiledTooBig(COMPILED_MAX_BYTES);
+        if pattern.len() > PATTERN_MAX_BYTES || has_too_many_classes(pattern) {
+            return Err(too_large);
+        }
+        let pattern = ascii_classes(pattern);
+        let tree = regex_syntax::parse(&pattern);
+        let tree = tree.map_err(|error| Error::Syntax(error.to_string()))?;
+        let groups = tree.properties().explicit_captures_len();
+        // A plain literal is found by a substring search.
+        let positions = match tree.properties().is_literal() {
+            true => 1,
+            false => positions(&tree),
+        };
+        if positions.saturating_mul(1 + groups) > SLOTS_MAX {
+            return Err(too_large);
+        }
+        let compiled = ::regex::RegexBuilder::new(&pattern)
+            .size_limit(COMPILED_MAX_BYTES)
+            .dfa_size_limit(CACHE_MAX_BYTES)
+            .build()?;
+        Ok(Self {
+            compiled,
+            weight: positions * (1 + groups / 16),
+            may_rescan: has_optional_loop(&tree, false),
+        })
+    }
+
+    /// Returns the most steps of one search in a text of this length.
+    #[must_use]
+    pub fn work(&self, text_bytes: usize) -> usize {
+        self.weight.saturating_mul(text_bytes.saturating_add(1))
+    }
+
+    /// Whether a search may read far beyond its match, as for `.*b|a`. Finding all matches then
+    /// takes quadratic time.
+    #[must_use]
+    pub fn may_rescan(&self) -> bool {
+        self.may_rescan
+    }
+
+    /// Returns the library's pattern for a search in a text.
+    ///
+    /// # Errors
+    /// The search may take more than [`WORK_MAX`] steps.
+    pub fn searcher(&self, text: &str) -> Result<&::regex::Regex, LimitExceeded> {
+        match self.work(text.len()) <= WORK_MAX {
+            true => Ok(&self.compiled),
+            false => Err(LimitExceeded),
+        }
+    }
+
+    /// Whether the text has a match. A text that is too long for this pattern has none.
+    #[must_use]
+    pub fn is_match(&self, text: &str) -> bool {
+        self.searcher(text).is_ok_and(|regex| regex.is_match(text))
+    }
+
+    /// Returns the groups of the first match. A text that is too long for this pattern has none.
+    #[must_use]
+    pub fn captures<'t>(&self, text: &'t str) -> Option<Captures<'t>> {
+        self.searcher(text).ok()?.captures(text)
+    }
+
+    /// Returns the names of the groups, from the whole match on.
+    pub fn capture_names(&self) -> impl Iterator<Item = Option<&str>> {
+        self.compiled.capture_names()
+    }
+}
+
+fn has_too_many_classes(pattern: &str) -> bool {
+    let count = |marks: &[&str]| -> usize {
+        let counts = marks.iter().map(|mark| pattern.matches(mark).count());
+        counts.sum()
+    };
+    let unicode = count(&[r"\p", r"\P"]);
+    let ignores_case = pattern.split("(?").skip(1).any(|group| {
+        let mut flags = group.chars().take_while(char::is_ascii_alphabetic);
+        flags.any(|flag| flag == 'i')
+    });
+    let is_wide = !pattern.is_ascii() || unicode + count(&[r"\x{", r"\u", r"\U"]) > 0;
+    unicode > UNICODE_CLASSES_MAX
+        || ignores_case && is_wide && unicode + count(&["["]) > FOLDED_CLASSES_MAX
+}
+
+/// Returns the number of positions that a search may be at simultaneously.
+fn positions(tree: &Hir) -> usize {
+    match tree.kind() {
+        HirKind::Empty | HirKind::Look(_) | HirKind::Class(_) => 1,
+        HirKind::Literal(literal) => literal.0.len(),
+        HirKind::Capture(group) => positions(&group.sub).saturating_add(1),
+        HirKind::Repetition(repetition) => {
+            let copies = repetition.max.unwrap_or(repetition.min).max(1);
+            positions(&repetition.sub).saturating_mul(copies as usize)
+        }
+        HirKind::Concat(parts) | HirKind::Alternation(parts) => {
+            parts.iter().map(positions).fold(0, usize::saturating_add)
+        }
+    }
+}
+
+/// Whether an unbounded repetition is in a part that a match can do without.
+fn has_optional_loop(tree: &Hir, is_optional: bool) -> bool {
+    match tree.kind() {
+        HirKind::Empty | HirKind::Look(_) | HirKind::Class(_) | HirKind::Literal(_) => false,
+        HirKind::Capture(group) => has_optional_loop(&group.sub, is_optional),
+        HirKind::Repetition(repetition) => {
+            is_optional && repetition.max.is_none() || has_optional_loop(&repetition.sub, true)
+        }
+        HirKind::Concat(parts) => parts.iter().any(|one| has_optional_loop(one, is_optional)),
+        HirKind::Alternation(parts) => parts.iter().any(|one| has_optional_loop(one, true)),
+    }
+}
+
+/// Replaces `\d`, `\s`, `\w` and their complements by ASCII classes.
+fn ascii_classes(pattern: &str) -> String {
+    let mut out = String::with_capacity(pattern.len());
+    let mut characters = pattern.chars();
+    while let Some(c) = characters.next() {
+        if c != '\\' {
+            out.push(c);
+            continue;
+        }
+        match characters.next() {
+            Some('w') => out.push_str("[[:word:]]"),
+            Some('W') => out.push_str("[^[:word:]]"),
+            Some('d') => out.push_str("[0-9]"),
+            Some('D') => out.push_str("[^0-9]"),
+            Some('s') => out.push_str("[[:space:]]"),
+            Some('S') => out.push_str("[^[:space:]]"),
+            escaped => out.extend(std::iter::once('\\').chain(escaped)),
+        }
+    }
+    out
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn usual_patterns_match() {
+        for pattern in [r"^[\w-]{1,255}$", r"^[\s\S]*$", r"(?i)A-\d", r"^.{1,512}$"] {
+            assert!(Regex::new(pattern).unwrap().is_match("a-1"), "{pattern}");
+        }
+    }
+
+    #[test]
+    fn large_patterns_are_rejected() {
+        let folded = format!("(?i){}", r"[\x{0}-\x{10FFFF}]".repeat(100));
+        let groups = "(a?)".repeat(1_000);
+        for pattern in ["(a{1000}){1000}", &r"\pL".repeat(100), &folded, &groups] {
+            assert!(matches!(Regex::new(pattern), Err(Error::CompiledTooBig(_))));
+        }
+    }
+
+    #[test]
+    fn an_expensive_search_is_not_started() {
+        let regex = Regex::new("[ab]*a[ab]{5000}c").unwrap();
+        assert!(regex.searcher(&"a".repeat(1_000)).is_ok());
+        assert!(regex.searcher(&"a".repeat(100_000)).is_err());
+    }
+
+    #[test]
+    fn patterns_that_rescan_are_recognized() {
+        let rescans = |pattern| Regex::new(pattern).unwrap().may_rescan();
+        assert!(rescans(".*b|a") && rescans("a(.*b)?"));
+        assert!(!rescans(r"\s*,\s*") && !rescans("ab|c"));
+    }
+}

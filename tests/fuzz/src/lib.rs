@@ -1,0 +1,52 @@
+//! Fuzz targets: each runs one parser or evaluator on arbitrary bytes, and must not panic, hang or
+//! exhaust memory.
+//!
+//! To add a target, write a function in `targets`, add it to [`TARGETS`], and put a valid input into
+//! `corpus/NAME/`. NUL bytes separate the fields of an input, such as a pattern and its text.
+//!
+//! Pure modules of services are included by path. So they stay private, and the instrumented build
+//! does not need the services' dependencies.
+
+#![expect(
+    dead_code,
+    unreachable_pub,
+    unused_imports,
+    reason = "the included modules have more items than the targets use"
+)]
+
+#[path = "../../../services/cloudwatch/src/calculate.rs"]
+mod calculate;
+#[path = "../../../services/cloudformation/src/cidr.rs"]
+mod cidr;
+#[path = "../../../services/cloudformation/src/foreach.rs"]
+mod foreach;
+#[path = "../../../services/cloudformation/src/functions.rs"]
+mod functions;
+#[path = "../../../services/logs/src/insights/mod.rs"]
+mod insights;
+#[path = "../../../services/cloudwatch/src/math.rs"]
+mod math;
+mod targets;
+#[path = "../../../aws/apis/src/vtl/mod.rs"]
+mod vtl;
+
+/// A function that runs one input.
+pub type Target = fn(&[u8]);
+
+/// The targets by the names of their folders in `corpus/`.
+pub const TARGETS: &[(&str, Target)] = &[
+    ("cloudformation", targets::cloudformation),
+    ("event_pattern", targets::event_pattern),
+    ("insights", targets::insights),
+    ("json", targets::json),
+    ("log_pattern", targets::log_pattern),
+    ("metric_math", targets::metric_math),
+    ("policy", targets::policy),
+    ("protocols", targets::protocols),
+    ("regex", targets::regex),
+    ("schedule", targets::schedule),
+    ("schema", targets::schema),
+    ("vtl", targets::vtl),
+    ("wildcard", targets::wildcard),
+    ("yaml", targets::yaml),
+];

@@ -1,0 +1,254 @@
+//! The function of each target.
+
+use std::collections::BTreeMap;
+use std::sync::LazyLock;
+
+use bytes::Bytes;
+use hearth_aws_protocol::model::Model;
+use hearth_core::bounded::yaml::Dialect;
+use hearth_core::bounded::{self, memory_limit};
+use hearth_core::policy::{Policy, Request};
+use hearth_core::schedule::{Schedule, Utc};
+use hearth_core::{logs, metrics, pattern};
+use serde_json::{Map, Value};
+
+use crate::functions::{Known, Output, Unresolved};
+use crate::{calculate, foreach, functions, math};
+
+const NOW_MS: u64 = 1_700_000_000_000;
+
+/// One model for each protocol: JSON, query, restJson, CBOR and EC2's query.
+static MODELS: [LazyLock<Model>; 5] = [
+    LazyLock::new(|| Model::read(include_str!("../../../services/ssm/model.json"))),
+    LazyLock::new(|| Model::read(include_str!("../../../services/sns/model.json"))),
+    LazyLock::new(|| Model::read(include_str!("../../../services/lambda/model.json"))),
+    LazyLock::new(|| Model::read(include_str!("../../../services/cloudwatch/model.json"))),
+    LazyLock::new(|| Model::read(include_str!("../../../services/ec2/model.json"))),
+];
+
+/// Splits an input at NUL bytes. Missing fields are empty, and the last one has the rest.
+fn raw_fields<const N: usize>(input: &[u8]) -> [&[u8]; N] {
+    let mut fields = input.splitn(N, |byte| *byte == 0);
+    std::array::from_fn(|_| fields.next().unwrap_or_default())
+}
+
+fn fields<const N: usize>(input: &[u8]) -> [String; N] {
+    raw_fields(input).map(|field| String::from_utf8_lossy(field).into_owned())
+}
+
+/// Fields: the number of the model, method, URI, header lines, body.
+pub(crate) fn protocols(input: &[u8]) {
+    let [model, method, uri, headers, body] = raw_fields(input);
+    let model = &MODELS[usize::from(model.first().map_or(0, |digit| digit & 15)) % MODELS.len()];
+    let mut request = http::Request::builder().method(method).uri(uri);
+    for line in String::from_utf8_lossy(headers).lines() {
+        let (name, value) = line.split_once(':').unwrap_or((line, ""));
+        request = request.header(name, value);
+    }
+    let Ok((parts, ())) = request.body(()).map(http::Request::into_parts) else {
+        return;
+    };
+    model.parsed_size(&parts, body);
+    drop(hearth_aws_protocol::cbor::read(body));
+    let checked = model.route(&parts, body).and_then(|route| {
+        let members = model.members(&route, &parts, &Bytes::copy_from_slice(body))?;
+        model.check(route.operation, &members)
+    });
+    if let Err(error) = checked {
+        model.refusal(&parts, &error, "id");
+    }
+}
+
+pub(crate) fn json(input: &[u8]) {
+    let estimate = bounded::json::parsed_size(input);
+    if let Ok(value) = bounded::json::from_slice::<Value>(input) {
+        assert!(bounded::json::size_of(&value) <= estimate);
+    }
+}
+
+pub(crate) fn yaml(input: &[u8]) {
+    let [text] = fields(input);
+    for dialect in [Dialect::CloudFormation, Dialect::OpenApi] {
+        if let Ok(tree) = bounded::yaml::parse(&text, dialect) {
+            assert!(bounded::json::size_of(&tree.root) <= memory_limit(text.len()));
+            assert!(bounded::json::depth_of(&tree.root) <= 128);
+        }
+    }
+}
+
+/// A stack in which every name has a value.
+#[derive(Default)]
+struct Stack {
+    mappings: Map<String, Value>,
+    output: Output,
+}
+
+impl Known for Stack {
+    fn reference(&self, name: &str) -> Result<Option<Value>, Unresolved> {
+        Ok(Some(name.repeat(8).into()))
+    }
+
+    fn attribute(&self, resource: &str, attribute: &str) -> Result<Value, Unresolved> {
+        Ok(vec![resource, attribute].into())
+    }
+
+    fn condition(&self, name: &str, _: usize) -> Result<bool, Unresolved> {
+        Ok(name.len() == 1)
+    }
+
+    fn import(&self, name: &str) -> Result<Value, Unresolved> {
+        Ok(name.into())
+    }
+
+    fn mappings(&self) -> &Map<String, Value> {
+        &self.mappings
+    }
+
+    fn zones(&self) -> Vec<String> {
+        vec!["a".to_owned()]
+    }
+
+    fn output(&self) -> &Output {
+        &self.output
+    }
+}
+
+pub(crate) fn cloudformation(input: &[u8]) {
+    let [text] = fields(input);
+    let Ok(tree) = bounded::yaml::parse(&text, Dialect::CloudFormation) else {
+        return;
+    };
+    let stack = Stack::default();
+    let items = |list: &Value| list.as_array().cloned().ok_or_else(String::new);
+    if let Ok(root) = foreach::expand(&tree.root, &items, &stack.output) {
+        functions::references(&root);
+        drop(functions::resolve(&root, &stack));
+    }
+}
+
+/// Fields: template, payload.
+pub(crate) fn vtl(input: &[u8]) {
+    let [template, body] = fields(input);
+    let none = Map::new();
+    let request = crate::vtl::Request {
+        body: &body,
+        path: &none,
+        query: &none,
+        headers: &none,
+        context: &Value::Null,
+        stage_variables: &none,
+    };
+    drop(crate::vtl::Template::parse(&template).and_then(|parsed| parsed.render(&request)));
+}
+
+/// Fields: pattern, event. The index must find each pattern that matches.
+pub(crate) fn event_pattern(input: &[u8]) {
+    let [text, event] = fields(input);
+    let Ok(parsed) = pattern::Pattern::read(&text) else {
+        return;
+    };
+    let event: Value = bounded::json::from_str(&event).unwrap_or_default();
+    let event = pattern::Event::from(&event);
+    let candidates = pattern::Index::new([&parsed]).candidates(&event);
+    assert!(!parsed.matches(&event) || candidates == [0]);
+}
+
+/// Fields: pattern, line.
+pub(crate) fn log_pattern(input: &[u8]) {
+    let [text, line] = fields(input);
+    if let Ok(parsed) = logs::Pattern::parse(&text) {
+        let references = parsed.references();
+        let references: Vec<&str> = references.iter().map(String::as_str).collect();
+        drop((parsed.matches(&line), parsed.extract(&line, &references)));
+    }
+}
+
+/// Fields: policy, resource, user name, value of a condition key.
+pub(crate) fn policy(input: &[u8]) {
+    let [text, resource, user, value] = fields(input);
+    let request = Request {
+        callers: &["arn:aws:iam::123456789012:user/u"],
+        action: "s3:GetObject",
+        resource: &resource,
+        context: &[("aws:username", &user), ("k", &value), ("k", &user)],
+    };
+    let policies = [
+        Policy::of_new_identity(&text),
+        Policy::of_new_trust(&text),
+        Policy::of_bucket(&text, "b"),
+        Policy::parse(&text, &resource),
+    ];
+    for policy in policies.into_iter().flatten() {
+        policy.said(&request);
+    }
+}
+
+/// Fields: pattern, text. A text matches itself, whatever wildcards it has.
+pub(crate) fn wildcard(input: &[u8]) {
+    let [pattern, text] = fields(input);
+    hearth_core::policy::is_like(&pattern, &text);
+    assert!(hearth_core::policy::is_like(&pattern, &pattern));
+}
+
+/// Fields: pattern, text.
+pub(crate) fn regex(input: &[u8]) {
+    let [pattern, text] = fields(input);
+    if let Ok(regex) = bounded::regex::Regex::new(&pattern) {
+        assert_eq!(regex.is_match(&text), regex.captures(&text).is_some());
+    }
+}
+
+/// Fields: schema, value.
+pub(crate) fn schema(input: &[u8]) {
+    let [root, value] =
+        fields(input).map(|text| bounded::json::from_str(&text).unwrap_or_default());
+    let _ = bounded::schema::Schema::new(root).and_then(|schema| schema.check_work(&value));
+}
+
+pub(crate) fn schedule(input: &[u8]) {
+    let [text] = fields(input);
+    let next = Schedule::parse(&text).and_then(|schedule| schedule.next(NOW_MS, &Utc));
+    assert!(next.is_none_or(|next| next > NOW_MS));
+}
+
+/// Fields: query, two log messages.
+pub(crate) fn insights(input: &[u8]) {
+    let [text, messages @ ..] = fields::<3>(input);
+    let Ok(query) = crate::insights::Query::parse(&text, true) else {
+        return;
+    };
+    let mut run = crate::insights::Run::new(query, 100, NOW_MS);
+    for message in messages {
+        run.push(crate::insights::Event {
+            at_ms: NOW_MS,
+            ingested_ms: NOW_MS,
+            log: "123456789012:group".to_owned(),
+            stream: "stream".to_owned(),
+            message,
+            pointer: String::new(),
+        });
+    }
+    run.finish();
+}
+
+pub(crate) fn metric_math(input: &[u8]) {
+    let [text] = fields(input);
+    let Some(expression) = math::Expression::parse(&text) else {
+        return;
+    };
+    let series = |values: [(u64, f64); 2]| calculate::Series {
+        label: String::new(),
+        period_s: 60,
+        values: values.into(),
+    };
+    let metrics = BTreeMap::from([
+        ("a".to_owned(), series([(0, 1.0), (120, -2.5)])),
+        ("b".to_owned(), series([(60, 0.0), (120, 1e300)])),
+    ]);
+    let span = metrics::Query {
+        to_s: 3_600,
+        ..metrics::Query::default()
+    };
+    let expressions = BTreeMap::from([("e".to_owned(), expression)]);
+    drop(calculate::Scope::new(&expressions, &metrics, &[], &span).series("e"));
+}
