@@ -180,7 +180,7 @@ async fn with_events(
     // sends the request.
     let mut cx = Cow::Borrowed(cx);
     if cx.account() != app.auth.root() {
-        cx.to_mut().caller.account.clone_from(app.auth.root());
+        cx = Cow::Owned(cx.in_account(app.auth.root()));
     }
     if is_configuration(&head, key) {
         let body = sent(app, &head.headers, body).await?;

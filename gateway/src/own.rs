@@ -7,7 +7,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use hearth_aws_client::{Own, OwnCaller};
 use hearth_aws_protocol::ApiError;
-use hearth_kit::{Asked, Caller, Platform as _};
+use hearth_kit::{Asked, Caller, Platform as _, Question};
 use http::{Request, Response};
 use http_body_util::BodyExt as _;
 
@@ -26,15 +26,26 @@ pub(crate) fn connect(app: &Arc<App>) {
     app.lambda.events.services.set_own(own);
 }
 
-/// Returns the session of a function's role.
+/// Returns the session of a function's or a pipe's role, if the role trusts that service.
 fn session(app: &App, caller: &OwnCaller) -> Result<Caller, ApiError> {
     let account = caller.account.parse();
     let account = account.map_err(|_| ApiError::validation("The account is invalid."))?;
-    let identity = app.identity(&account, &caller.role).ok_or_else(|| {
+    let (role, region) = (&caller.role, &app.functions.catalog.region);
+    let assume = |service: &str, resource: &str| {
+        let source = format!(
+            "arn:aws:{service}:{region}:{account}:{resource}{}",
+            caller.name
+        );
+        app.assume_role(&account, role, &format!("{service}.amazonaws.com"), &source)
+    };
+    let identity = assume("lambda", "function:").or_else(|| assume("pipes", "pipe/"));
+    let identity = identity.ok_or_else(|| {
         if !app.iam.directory.is_complete() {
             return ApiError::service_unavailable("Not all roles are known here yet.");
         }
-        ApiError::access_denied(format!("The role {} does not exist.", caller.role))
+        ApiError::access_denied(format!(
+            "The role {role} does not exist or cannot be assumed."
+        ))
     })?;
     Ok(identity.0)
 }
@@ -54,7 +65,7 @@ impl Own for OwnServices {
             Some(_) => {
                 outside::authorize(&app, &cx, vec![Needed::of_role(&cx, action, arn)?]).await
             }
-            None => cx.permissions.check(action, arn),
+            None => cx.authorize(&Question::new(action, arn)).await,
         }
     }
 

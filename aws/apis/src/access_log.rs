@@ -153,7 +153,7 @@ async fn put(
     (account, group, stream, role): &Place,
     lines: &[Value],
 ) -> Result<(), Failure> {
-    let cx = cx.of_owner(account);
+    let cx = cx.in_account(account);
     let cx = match role {
         Some(role) => assume_role(&cx, role)?,
         // `authorize_destination` checked the caller that chose the log group.

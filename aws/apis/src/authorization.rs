@@ -61,6 +61,7 @@ impl<'a> InvokeRequest<'a> {
 
     fn with_header_keys(&self, mut facts: Facts) -> Facts {
         for (key, name) in [("aws:referer", REFERER), ("aws:useragent", USER_AGENT)] {
+            facts.declare(key);
             if self.headers.contains_key(&name) {
                 facts.add(key, joined(self.headers, &name));
             }

@@ -114,17 +114,7 @@ pub fn authorize_pass(cx: &Context, role: &str) -> Result<(), Error> {
 /// # Errors
 /// The role does not exist, or does not trust API Gateway.
 pub fn assume_role(cx: &Context, role: &str) -> Result<Context, Failure> {
-    let is_trusted = cx.platform.is_trusted(cx.account(), role, PRINCIPAL);
-    let identity = is_trusted.then(|| cx.platform.identity(cx.account(), role));
-    let (caller, permissions) = identity.flatten().ok_or_else(|| {
-        let text = format!("API Gateway may not assume the role {role}.");
-        Failure::new("AccessDeniedException", text, 403)
-    })?;
-    Ok(Context {
-        caller,
-        permissions,
-        ..cx.clone()
-    })
+    cx.assume_role(role, PRINCIPAL, "")
 }
 
 #[cfg(test)]

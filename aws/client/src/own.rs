@@ -34,6 +34,8 @@ pub struct OwnCaller {
     pub service: &'static str,
     /// The account of the function.
     pub account: String,
+    /// The name of the function or pipe.
+    pub name: String,
     /// The ARN of the function's role.
     pub role: String,
     /// The trace that the request belongs to. It may be empty.
@@ -52,6 +54,7 @@ impl OwnCaller {
         Self {
             service,
             account: sender.account.to_owned(),
+            name: sender.function.to_owned(),
             role: sender.role.to_owned(),
             trace: sender.trace.to_owned(),
         }

@@ -32,7 +32,7 @@ use std::sync::Arc;
 use hearth_aws_client::{Body, Service};
 use hearth_aws_protocol::{ApiError, codes, sigv4};
 use hearth_core::ids::AccountId;
-use hearth_core::policy::Policy;
+use hearth_core::policy::{KNOWN, Policy};
 use hearth_kit::{Context, Question};
 use http::request::Parts;
 use http::{Request, Response};
@@ -42,8 +42,16 @@ use self::document::{Json, invalid};
 use self::resource::{Resource, Target};
 use crate::app::App;
 
-/// The condition key whose values are the keys that were evaluated. Other keys are unknown.
-const KNOWN: &str = "hearth:known";
+/// The condition keys that are the same for all requests. The operator's proxy decides on TLS, as for
+/// `aws:SecureTransport`. Hearth has no access points and no access grants.
+const CONSTANT_KEYS: [(&str, &str); 6] = [
+    ("s3:tlsversion", "1.3"),
+    (KNOWN, "s3:accessgrantsinstancearn"),
+    (KNOWN, "s3:accesspointnetworkorigin"),
+    (KNOWN, "s3:accesspointtag/"),
+    (KNOWN, "s3:dataaccesspointaccount"),
+    (KNOWN, "s3:dataaccesspointarn"),
+];
 /// The most tags in a request, and the longest key or value in bytes.
 const TAGS_MAX: usize = 200;
 const TAG_MAX_BYTES: usize = 1_024;
@@ -223,7 +231,7 @@ impl Needed {
         let object = self.resource.strip_prefix("arn:aws:s3:::");
         match object.and_then(|object| object.split('/').next()) {
             Some(bucket) if is_decisive && self.action.starts_with("s3:") => {
-                hearth_s3events::policy_of(&cx.of_owner(owner), bucket).await
+                hearth_s3events::policy_of(&cx.in_account(owner), bucket).await
             }
             _ => Ok(None),
         }
@@ -298,7 +306,8 @@ async fn check(owner: &AccountId, cx: &Context, needed: &Needed) -> Result<(), A
     let is_own = cx.account() == owner;
     let policy = needed.policy(owner, cx).await?;
     let context = needed.context.iter();
-    let context: Vec<_> = context.map(|(key, value)| (&**key, &**value)).collect();
+    let context = context.map(|(key, value)| (&**key, &**value));
+    let context: Vec<_> = context.chain(CONSTANT_KEYS).collect();
     for resource in std::iter::once(&needed.resource).chain(&needed.alias) {
         let question = Question {
             policy: policy.as_deref(),

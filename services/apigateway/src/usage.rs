@@ -163,7 +163,7 @@ pub(crate) async fn send(cx: &Context) {
     }
     for (account, mut counted) in accounts {
         counted.sort_unstable();
-        let cx = cx.of_owner(&account);
+        let cx = cx.in_account(&account);
         for counted in counted.chunks(AT_A_TIME) {
             let Err(error) = add(&cx, counted).await else {
                 continue;

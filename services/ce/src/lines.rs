@@ -84,7 +84,7 @@ async fn add_tags(cx: &Context, lines: &mut [Line]) -> Result<(), Error> {
     for part in functions.chunks(AT_ONCE) {
         let asked = part.iter();
         let asked = asked.map(|(account, arn)| {
-            let cx = cx.of_owner(account);
+            let cx = cx.in_account(account);
             tags_of(
                 cx.service_linked("ce.amazonaws.com", &["lambda:ListTags"], "*"),
                 arn.clone(),

@@ -66,7 +66,7 @@ pub(crate) fn work(cx: Context) -> Working {
                 if !operation.owner.is_empty() && looks.1 < SILENT_LOOKS {
                     continue;
                 }
-                let own = cx.of_owner(&key.0);
+                let own = cx.in_account(&key.0);
                 if take(&own, &key.1, (&operation.owner, operation.beat), &me)
                     .await
                     .unwrap_or(false)
@@ -227,7 +227,7 @@ async fn phases(
 
 /// Returns the context of the role or the caller that the operation is carried out for.
 fn identity(owner: &Context, stack: &Stack) -> Context {
-    let anonymous = || owner.of_owner(owner.account());
+    let anonymous = || owner.in_account(owner.account());
     let mut cx = match (&stack.settings.role_arn, &stack.operation) {
         (Some(role), _) => owner
             .assume_role(role, PRINCIPAL, &stack.id)

@@ -129,7 +129,7 @@ async fn write_counters(cx: &Context) {
             let namespace = point.metric.namespace.clone();
             namespaces.entry(namespace).or_default().push(point);
         }
-        let owner = cx.of_owner(&account);
+        let owner = cx.in_account(&account);
         for points in namespaces.into_values() {
             match add(&owner, &points).await {
                 Ok(()) => {}

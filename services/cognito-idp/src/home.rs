@@ -65,7 +65,7 @@ impl Home {
     pub(crate) async fn anywhere(cx: &Context, id: &str) -> Result<Self, Error> {
         let known = cx.platform.mirror().by_id::<Pool>(id);
         let (account, _) = known.ok_or_else(|| unknown(cx, no_pool(id)))?;
-        let mut own = cx.of_owner(&account);
+        let mut own = cx.in_account(&account);
         own.caller.source = cx.caller.source;
         Self::of(&own, Some(id)).await
     }

@@ -42,7 +42,7 @@ impl BusName {
     pub(crate) fn home(&self, cx: &Context) -> Context {
         match self.account == *cx.account() {
             true => cx.clone(),
-            false => cx.of_owner(&self.account),
+            false => cx.in_account(&self.account),
         }
     }
 

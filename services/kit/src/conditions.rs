@@ -162,7 +162,7 @@ impl RequestPermissions {
         let mut facts = Facts::default();
         if let Some(arn) = Arn::parse(&resource) {
             let owner = arn.owner().unwrap_or_else(|| cx.account().clone());
-            if let Some(tags) = cx.platform.tags(&cx.of_owner(&owner), arn).await? {
+            if let Some(tags) = cx.platform.tags(&cx.in_account(&owner), arn).await? {
                 facts.add_resource_tags(arn.service, &tags);
             }
         }

@@ -134,7 +134,7 @@ impl Context {
             age: Duration::ZERO,
         };
         // The first attempt has no more permissions than later ones.
-        let anonymous = self.of_owner(self.account());
+        let anonymous = self.in_account(self.account());
         let (after, failure, is_refused) = match timed(&anonymous, deliver, &attempt).await {
             Outcome::Done => return Ok(()),
             Outcome::Again { after } => (after, None, false),
@@ -364,7 +364,7 @@ async fn outcome(
         let text = format!("This release has no service {}.", owed.service);
         return unknown(cx, message, text);
     };
-    let mut cx = cx.of_owner(&message.target.account);
+    let mut cx = cx.in_account(&message.target.account);
     cx.asked.trace_id = owed.trace;
     timed(&cx, deliver, &owed.attempt).await
 }

@@ -6,7 +6,7 @@
 //! - A [service-linked identity](Context::service_linked), for resources that the service manages.
 //!
 //! Deliveries, background work and requests at a service's own URLs start with an
-//! [anonymous](Context::of_owner) context. It can read the account's documents, and call nothing.
+//! [anonymous](Context::in_account) context. It can read the account's documents, and call nothing.
 
 use hearth_aws_protocol::shape::{Kind, Shape};
 use hearth_core::ids::AccountId;
@@ -26,7 +26,7 @@ impl Context {
 
     /// Returns an anonymous context for the documents of an account. It has no permissions.
     #[must_use]
-    pub fn of_owner(&self, account: &AccountId) -> Self {
+    pub fn in_account(&self, account: &AccountId) -> Self {
         self.with_identity(Caller::anonymous(account.clone()), Permissions::none())
     }
 
@@ -69,7 +69,7 @@ impl Context {
         let root = || Some((Caller::root(self.account().clone()), Permissions::all()));
         match arn.map_or_else(root, |arn| self.platform.identity(self.account(), arn)) {
             Some((caller, permissions)) => self.with_identity(caller, permissions),
-            None => self.of_owner(self.account()),
+            None => self.in_account(self.account()),
         }
     }
 

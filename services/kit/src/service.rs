@@ -56,7 +56,7 @@ pub type Kept<'a> = Pin<Box<dyn Future<Output = Result<(), Error>> + Send + 'a>>
 
 /// The function that does the work of a service which never ends, such as the operations on stacks.
 /// Every gateway runs it from its start to its end. The context is that of no particular account:
-/// [`Context::of_owner`] makes one for an account.
+/// [`Context::in_account`] makes one for an account.
 pub type Work = fn(Context) -> Working;
 /// That work.
 pub type Working = Pin<Box<dyn Future<Output = ()> + Send>>;

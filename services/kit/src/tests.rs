@@ -164,7 +164,7 @@ fn resources_are_named_for_policies() {
 fn an_anonymous_context_reads_documents_and_calls_nothing() {
     let memory = Memory::serving(0, vec![service()], |_, _| http::Response::default());
     let root = memory.context(&"123456789012".parse().unwrap());
-    let anonymous = root.of_owner(root.account());
+    let anonymous = root.in_account(root.account());
     let put = |cx: &Context| run(cx.call(MODEL.name, "Put", json!({"Name": "a"})));
     assert_eq!(put(&anonymous).unwrap_err().code, "AccessDeniedException");
     put(&root).unwrap();

@@ -66,7 +66,7 @@ impl Address {
     /// The text names no key, or an alias that does not exist.
     pub(crate) async fn of(cx: &Context, text: &str) -> Result<Self, Error> {
         let (account, name) = parse(&cx.region, cx.account(), text)?;
-        let home = cx.of_owner(&account);
+        let home = cx.in_account(&account);
         if name.starts_with(ALIAS) {
             let id = aliases::target(cx, &home, name).await?;
             let alias = Some(name.to_owned());

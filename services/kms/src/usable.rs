@@ -214,7 +214,7 @@ pub(crate) async fn source(
     }
     let (head, _) = Head::read(blob).ok_or_else(invalid_ciphertext)?;
     match named {
-        None => Ok(Address::new(cx.of_owner(&head.account), head.key_id)),
+        None => Ok(Address::new(cx.in_account(&head.account), head.key_id)),
         Some(named) if named.id == head.key_id && *named.home.account() == head.account => {
             Ok(named)
         }

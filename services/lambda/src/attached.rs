@@ -22,7 +22,7 @@ pub(super) async fn change(
     function: &FunctionRef,
     change: AttachedChange,
 ) -> Result<Function, ApiError> {
-    let plan = cx.of_owner(&function.account).plan();
+    let plan = cx.in_account(&function.account).plan();
     change_with(cx, function, change, plan).await
 }
 

@@ -106,7 +106,7 @@ async fn change(
     version: u64,
     edit: impl Fn(&mut LayerVersion, &str) -> Result<(), Error> + Send + Sync,
 ) -> Result<LayerVersion, ApiError> {
-    let cx = &cx.of_owner(&layer.account);
+    let cx = &cx.in_account(&layer.account);
     let name = LayerVersion::document_name(&layer.name, version);
     let arn = LayerArn {
         version: Some(version),

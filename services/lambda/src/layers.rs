@@ -51,7 +51,7 @@ pub(super) async fn publish(
         created: UnixMs(cx.platform.unix_ms()),
         policy: LayerPolicy::default(),
     };
-    let made = store(&cx.of_owner(&new.account), new).await?;
+    let made = store(&cx.in_account(&new.account), new).await?;
     Ok(document(cx, &made))
 }
 
@@ -143,7 +143,7 @@ pub(super) async fn delete(cx: &Context, input: DeleteLayerVersionRequest) -> Re
     let layer = own_layer(cx, "DeleteLayerVersion", input.layer_name.as_deref())?;
     let version = version_number(input.version_number)?;
     // Functions that name the version keep it. A version that does not exist counts as deleted.
-    let cx = &cx.of_owner(&layer.account);
+    let cx = &cx.in_account(&layer.account);
     let mut plan = cx.plan();
     plan.remove::<LayerVersion>(&LayerVersion::document_name(&layer.name, version));
     resources::commit(cx, plan).await?;
@@ -162,7 +162,7 @@ pub(super) async fn list_versions(
     let below: Option<u64> = input.marker.as_deref().map(page::from_marker).transpose()?;
     let after = below.map(|below| LayerVersion::document_name(&layer.name, below));
     let limit = page::size(input.max_items);
-    let cx = &cx.of_owner(&layer.account);
+    let cx = &cx.in_account(&layer.account);
     let take = |found: Found<LayerVersion>| Some(found.value).filter(|one| filter.matches(one));
     let prefix = LayerVersion::prefix(&layer.name);
     let found = cx.list(&prefix, after, limit, take).await;
@@ -329,7 +329,7 @@ pub(super) async fn contents(cx: &Context, arns: &[String]) -> Result<Vec<CodeRe
     let mut found: Vec<LayerVersion> = Vec::new();
     for arn in arns.iter().filter_map(|arn| arn.parse::<LayerArn>().ok()) {
         let name = LayerVersion::document_name(&arn.name, arn.version.unwrap_or(0));
-        let version = find::<LayerVersion>(&cx.of_owner(&arn.account), &name).await?;
+        let version = find::<LayerVersion>(&cx.in_account(&arn.account), &name).await?;
         found.extend(version.map(|version| version.value));
     }
     layer::resolve(region, arns, |arn| {
@@ -385,7 +385,7 @@ pub(super) async fn read(
     version: u64,
 ) -> Result<LayerVersion, ApiError> {
     let name = LayerVersion::document_name(&layer.name, version);
-    let found = find::<LayerVersion>(&cx.of_owner(&layer.account), &name).await?;
+    let found = find::<LayerVersion>(&cx.in_account(&layer.account), &name).await?;
     let is_own = layer.account == *cx.account();
     match found {
         Some(found) if found.value.allows(cx.account()) => Ok(found.value),

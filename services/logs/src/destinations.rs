@@ -152,7 +152,7 @@ async fn find(cx: &Context, target: &Target) -> Result<(Context, Option<Destinat
     let Ok(account) = target.account().parse() else {
         return Err(missing());
     };
-    let owner = cx.of_owner(&account);
+    let owner = cx.in_account(&account);
     let found = owner.get::<Destination>(target.name()).await?;
     Ok((owner, found.map(|found| found.value)))
 }

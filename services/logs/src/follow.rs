@@ -118,7 +118,7 @@ pub(super) fn work(cx: Context) -> Working {
                 if own.contains(&account) {
                     continue;
                 }
-                let owner = cx.of_owner(&account);
+                let owner = cx.in_account(&account);
                 let known = owner.watched::<Reading>(DOCUMENT);
                 let beat = known.as_ref().map_or(0, |known| known.beat);
                 let looks = silent.entry(account.clone()).or_insert((beat, 0));

@@ -152,7 +152,7 @@ pub(super) async fn work(cx: Context) {
         while running.len() < RUNNING_MAX
             && let Some(next) = searches.next()
         {
-            running.push(Box::pin(search(cx.of_owner(&next.account), next)));
+            running.push(Box::pin(search(cx.in_account(&next.account), next)));
         }
         let added = pin!(searches.added.notified());
         if running.is_empty() {

@@ -117,9 +117,12 @@ async fn check(
             facts.add(key, rotation.function.as_str());
         }
         if let Some(found) = cx.get::<ResourcePolicy>(&secret.name).await? {
-            policy = Some(hearth_core::json::from_str(&found.value.text).map_err(|error| {
-                Error::internal_failure("The secret's policy cannot be read.").with_source(error)
-            })?);
+            policy = Some(
+                hearth_core::json::from_str(&found.value.text).map_err(|error| {
+                    Error::internal_failure("The secret's policy cannot be read.")
+                        .with_source(error)
+                })?,
+            );
         }
     }
     cx.permissions.ask(&Question {

@@ -107,6 +107,6 @@ impl TopicArn {
     /// Returns the context of work for the topic's owner. The caller's permission is checked
     /// before.
     pub(crate) fn home(&self, cx: &Context) -> Context {
-        cx.of_owner(&self.account)
+        cx.in_account(&self.account)
     }
 }

@@ -270,7 +270,7 @@ impl Sending<'_> {
         let owner = self.subscription.owner.parse();
         let owner =
             owner.map_err(|_| Failure::new("InvalidParameter", "The owner is invalid.", 400))?;
-        let cx = self.cx.of_owner(&owner);
+        let cx = self.cx.in_account(&owner);
         let cx = cx.assume_role(role, PRINCIPAL, &self.notice.topic_arn)?;
         let text = match self.subscription.is_raw() {
             true => self.notice.text.clone(),

@@ -69,7 +69,7 @@ impl Address {
 
     /// Returns the context in which the owner's documents are read and changed.
     pub(crate) fn home(&self, cx: &Context) -> Context {
-        cx.of_owner(&self.account)
+        cx.in_account(&self.account)
     }
 
     pub(crate) fn is_fifo(&self) -> bool {

@@ -84,7 +84,7 @@ async fn ask(cx: &Context) -> Result<(), Error> {
         payload: Bytes::new(),
     };
     let id = format!("depths/{}", cx.platform.unix_ms() / MINUTE_MS);
-    let owner = cx.of_owner(&account);
+    let owner = cx.in_account(&account);
     owner.promise_once(id, Duration::ZERO, delivery).await
 }
 

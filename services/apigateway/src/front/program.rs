@@ -122,7 +122,8 @@ impl Program {
         }
         // A stored policy that cannot be parsed must not leave the API open.
         let policy = api.text("policy").map(|text| {
-            let parsed = hearth_core::json::from_str(text).or_else(|_| hearth_core::json::from_str(DENY_ALL));
+            let parsed = hearth_core::json::from_str(text)
+                .or_else(|_| hearth_core::json::from_str(DENY_ALL));
             parsed.expect("DENY_ALL is a policy")
         });
         Self {

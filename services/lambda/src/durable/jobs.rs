@@ -152,7 +152,7 @@ async fn next(cx: &Context, group: u32, room: usize) -> Vec<Leased> {
 /// Does one turn of a job and tells the log about its end.
 async fn turn(cx: &Context, leased: Leased) {
     let message = &leased.message;
-    let own = cx.of_owner(&message.target.account);
+    let own = cx.in_account(&message.target.account);
     let Ok(work) = message.details.read() else {
         let _ = change(cx, &leased, ended()).await;
         return;

@@ -150,14 +150,14 @@ pub(super) struct Executions(pub(super) Context);
 impl Executions {
     fn of(&self, arn: &str) -> Option<Context> {
         let account = arn.split(':').nth(4)?.parse().ok()?;
-        Some(self.0.of_owner(&account))
+        Some(self.0.in_account(&account))
     }
 }
 
 #[async_trait]
 impl DurableExecutions for Executions {
     async fn start(&self, call: &InvokeCall, start: Start<'_>) -> CoreResult<String> {
-        let cx = self.0.of_owner(&call.entry.key.account);
+        let cx = self.0.in_account(&call.entry.key.account);
         let receiver = match start.is_event {
             true => Receiver::Destinations,
             false => Receiver::Nobody,

@@ -30,7 +30,7 @@ pub(crate) async fn code(
     let publish = input.publish.unwrap_or_default();
     let mut code = new_code(cx, &function, &mut input).await?;
     code.kms_key = input.source_kms_key_arn.filter(|key| !key.is_empty());
-    let owner = cx.of_owner(&function.account);
+    let owner = cx.in_account(&function.account);
     let known = read(cx, &function).await?;
     signing::check(&owner, &known, std::slice::from_ref(&code)).await?;
     let (account, name) = owned(&function);
@@ -136,7 +136,7 @@ async fn name_documents(
     function: &FunctionRef,
     patch: &mut ConfigPatch,
 ) -> Result<Plan, ApiError> {
-    let owner = cx.of_owner(&function.account);
+    let owner = cx.in_account(&function.account);
     let mut plan = owner.plan();
     vpc::resolve(cx, &mut patch.kept).await?;
     if let Some(layers) = patch.layers.as_mut().filter(|l| !l.arns.is_empty()) {

@@ -1,0 +1,55 @@
+//! Services get the permissions for their calls only in the ways of `services/kit/src/principals.rs`.
+
+#[cfg(test)]
+mod identities {
+    use std::path::Path;
+
+    /// The expressions that give permissions without a check, each with the files that may have it.
+    const PRIVILEGED: [(&str, &[&str]); 5] = [
+        ("Caller::root(", &[]),
+        ("Permissions::all(", &[]),
+        ("Permissions::decided_by(", &[]),
+        (
+            ".resume_as(",
+            &[
+                // A stack's operation continues as the caller who started it.
+                "services/cloudformation/src/work.rs",
+                // The transform is installed in the platform's own account.
+                "services/cloudformation/src/serverless.rs",
+            ],
+        ),
+        // The simulator reads a principal's condition keys, and calls nothing.
+        ("platform.identity(", &["services/iam/src/simulate.rs"]),
+    ];
+
+    fn find(root: &Path, path: &Path, found: &mut Vec<String>) {
+        let name = path.strip_prefix(root).unwrap().display().to_string();
+        if name == "services/kit" || name.ends_with("tests") || name.ends_with("tests.rs") {
+            return;
+        }
+        if path.is_dir() {
+            for entry in std::fs::read_dir(path).unwrap() {
+                find(root, &entry.unwrap().path(), found);
+            }
+        } else if name.ends_with(".rs") {
+            let text = std::fs::read_to_string(path).unwrap();
+            let code = text.split("#[cfg(test)]\nmod tests {").next().unwrap();
+            let code: String = code.split_whitespace().collect();
+            for (expression, files) in PRIVILEGED {
+                if code.contains(expression) && !files.contains(&name.as_str()) {
+                    found.push(format!("{name}: {expression}"));
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn no_service_creates_permissions_by_itself() {
+        let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
+        let mut found = Vec::new();
+        for folder in ["services", "aws/apis"] {
+            find(root, &root.join(folder), &mut found);
+        }
+        assert!(found.is_empty(), "{found:#?}");
+    }
+}
