@@ -1,5 +1,6 @@
 //! The services that this crate has clients of, and their names.
 
+use hearth_core::Arn;
 use std::fmt;
 
 /// A service of AWS, or of a server with the same protocol.
@@ -38,7 +39,7 @@ impl Service {
     /// Returns the service of an ARN that a function may name: of a queue, topic, bucket, event bus
     /// or stream.
     pub(crate) fn of(arn: &str) -> Option<Self> {
-        let id = arn.split(':').nth(2)?;
+        let id = Arn::parse(arn)?.service;
         let named = [
             Self::DynamoDb,
             Self::EventBridge,

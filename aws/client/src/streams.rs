@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use hearth_core::Arn;
 use hearth_core::mapping::Filters;
 use hearth_core::mapping::stream::{
     DynamoDbRecord, KinesisRecord, Origin, Position, Record, Shard, stream_arn,
@@ -110,9 +111,9 @@ pub type RecordPage = (Vec<Record>, Option<String>);
 
 impl Protocol {
     fn of(source_arn: &str) -> Result<Self, ServiceError> {
-        match source_arn.split(':').nth(2) {
-            Some("dynamodb") if source_arn.contains("/stream/") => Ok(DYNAMODB),
-            Some("kinesis") if source_arn.contains(":stream/") => Ok(KINESIS),
+        match Arn::parts(source_arn).service {
+            "dynamodb" if source_arn.contains("/stream/") => Ok(DYNAMODB),
+            "kinesis" if source_arn.contains(":stream/") => Ok(KINESIS),
             _ => Err(ServiceError::BadArn {
                 arn: source_arn.to_owned(),
                 wanted: "a stream",

@@ -4,6 +4,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::{LATEST, Stamp, invalid, not_found};
+use crate::Arn;
 use crate::error::Result;
 use crate::function::Function;
 use crate::ids::UnixMs;
@@ -52,10 +53,8 @@ impl Destinations {
     /// Returns a destination that is a queue or topic with an order. It accepts no message without
     /// a group, and records have none.
     pub fn fifo(&self) -> Option<&String> {
-        self.iter().find(|arn| {
-            let service = arn.split(':').nth(2);
-            matches!(service, Some("sqs" | "sns")) && arn.ends_with(".fifo")
-        })
+        self.iter()
+            .find(|arn| matches!(Arn::parts(arn).service, "sqs" | "sns") && arn.ends_with(".fifo"))
     }
 }
 
@@ -104,7 +103,7 @@ impl EventInvokeMembers {
         }
         // "S3 buckets can be on-failure destinations only."
         let on_success = destinations.on_success.as_deref();
-        if on_success.is_some_and(|arn| arn.split(':').nth(2) == Some("s3")) {
+        if on_success.is_some_and(|arn| Arn::parts(arn).service == "s3") {
             return Err(self.refused(destinations));
         }
         Ok(())

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 
 use super::{Filters, Members, invalid};
+use crate::Arn;
 use crate::error::Result;
 
 /// Most filters of one mapping. "You can define up to five different filters ... you can request a
@@ -64,16 +65,16 @@ impl SourceKind {
         }
         let unknown = || invalid("Unrecognized event source.");
         let arn = arn.ok_or_else(unknown)?;
-        match arn.split(':').nth(2) {
-            Some("sqs") => Ok(Self::Sqs {
+        match Arn::parts(arn).service {
+            "sqs" => Ok(Self::Sqs {
                 fifo: arn.ends_with(".fifo"),
             }),
-            Some("kinesis") => Ok(Self::Kinesis),
-            Some("dynamodb") => Ok(Self::DynamoDb),
-            Some("kafka") => Ok(Self::ManagedKafka),
-            Some("mq") => Ok(Self::Mq),
-            Some("rds") => Ok(Self::DocumentDb),
-            Some(_) | None => Err(unknown()),
+            "kinesis" => Ok(Self::Kinesis),
+            "dynamodb" => Ok(Self::DynamoDb),
+            "kafka" => Ok(Self::ManagedKafka),
+            "mq" => Ok(Self::Mq),
+            "rds" => Ok(Self::DocumentDb),
+            _ => Err(unknown()),
         }
     }
 

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::{Filters, Mapping, SourceKind};
+use crate::Arn;
 use crate::limits::SYNC_REQUEST_MAX_BYTES;
 
 /// The settings of a mapping for its queue.
@@ -193,7 +194,7 @@ impl QueueMessage {
             md5_of_body: &self.md5_of_body,
             event_source: "aws:sqs",
             event_source_arn: queue_arn,
-            aws_region: queue_arn.split(':').nth(3).unwrap_or_default(),
+            aws_region: Arn::parts(queue_arn).region,
         };
         serde_json::to_string(&record).unwrap_or_default()
     }

@@ -1,6 +1,7 @@
 //! The bill as CSV in the format of the FinOps Foundation, which tools for costs read. Source:
 //! <https://focus.finops.org/focus-specification/v1-2/>
 
+use hearth_core::Arn;
 use hearth_core::usage::decimal;
 
 use super::{Bill, Month, Row, named, type_key};
@@ -27,7 +28,7 @@ fn quoted(text: &str) -> String {
 /// Returns the columns of a row, by name. Columns that FOCUS allows to be null are empty.
 fn columns(bill: &Bill, row: &Row, month: &Month) -> Vec<(&'static str, String)> {
     let (account, resource) = named(&row.arn);
-    let region = row.arn.split(':').nth(3).unwrap_or_default();
+    let region = Arn::parts(&row.arn).region;
     let parts: Vec<&str> = resource.split([':', '/']).collect();
     let (kind, name) = match parts.as_slice() {
         [_, kind, name, ..] => (*kind, *name),

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use hearth_aws_apis::roles::authorize_pass;
 use hearth_aws_protocol::model::Output;
+use hearth_core::Arn;
 use hearth_kit::{Context, Error, New, Stored};
 use serde::Serialize;
 use serde_json::json;
@@ -92,7 +93,7 @@ enum Tagged {
 /// Returns the thing with an ARN such as `arn:aws:apigateway:us-east-1::/restapis/abc/stages/dev`.
 fn tagged(arn: Option<&str>) -> Result<Tagged, Error> {
     let arn = arn.unwrap_or_default();
-    let path = arn.splitn(6, ':').nth(5).unwrap_or_default();
+    let path = Arn::parts(arn).resource;
     let parts: Vec<&str> = path.trim_start_matches('/').split('/').collect();
     Ok(match *parts {
         ["restapis", api] => Tagged::Api(api.to_owned()),

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use hearth_core::Arn;
 use hearth_core::store::Stored;
 use hearth_kit::{Context, Error, Found};
 
@@ -43,7 +44,7 @@ enum Resource<'a> {
 /// own.
 fn resource<'a>(cx: &Context, arn: Option<&'a str>) -> Result<Resource<'a>, Error> {
     let given = arn.unwrap_or_default();
-    let resource = given.splitn(6, ':').nth(5).unwrap_or_default();
+    let resource = Arn::parts(given).resource;
     if let Some(name) = resource.strip_prefix("alarm:")
         && given == arn_of_alarm(cx, name)
     {

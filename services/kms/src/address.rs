@@ -1,6 +1,7 @@
 //! The names of keys in requests: ids, ARNs, aliases and ARNs of aliases. An ARN may name a key of
 //! another account.
 
+use hearth_core::Arn;
 use hearth_core::ids::AccountId;
 use hearth_kit::{Context, Error, Found};
 
@@ -44,10 +45,13 @@ fn parse<'a>(region: &str, own: &AccountId, text: &'a str) -> Result<(AccountId,
         return Ok((own.clone(), text));
     }
     let invalid = || not_found(format!("Invalid arn {text}"));
-    let parts: Vec<&str> = text.splitn(6, ':').collect();
-    let &[_, _, "kms", of, account, resource] = parts.as_slice() else {
-        return Err(invalid());
-    };
+    let arn = Arn::parse(text).filter(|arn| arn.service == "kms");
+    let Arn {
+        region: of,
+        account,
+        resource,
+        ..
+    } = arn.ok_or_else(invalid)?;
     if of != region {
         return Err(not_found(format!("Invalid arn {of}")));
     }

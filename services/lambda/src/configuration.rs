@@ -11,6 +11,7 @@ use crate::{
     UpdateFunctionConfigurationRequest,
 };
 use hearth_aws_protocol::ApiError;
+use hearth_core::Arn;
 use hearth_core::function::{ConfigPatch, FunctionConfig, NamedLayers, PackageType};
 use hearth_core::image::NOT_FOR_IMAGES;
 use hearth_core::limits::{
@@ -300,7 +301,7 @@ fn check_dead_letter(config: Option<&DeadLetterConfig>) -> Result<(), ApiError> 
     let Some(arn) = target.filter(|arn| !arn.is_empty()) else {
         return Ok(());
     };
-    let takes_any = matches!(arn.split(':').nth(2), Some("sqs" | "sns"));
+    let takes_any = matches!(Arn::parts(arn).service, "sqs" | "sns");
     if takes_any && !arn.ends_with(".fifo") {
         return Ok(());
     }

@@ -12,6 +12,7 @@ use crate::{
     ProvisionedPollerConfig, ScalingConfig, UpdateEventSourceMappingRequest,
 };
 use hearth_aws_protocol::{ApiError, Timestamp};
+use hearth_core::Arn;
 use hearth_core::attached::NO_FUNCTION;
 use hearth_core::ids::UnixMs;
 use hearth_core::mapping::stream::Progress;
@@ -367,9 +368,9 @@ async fn check_source(
 ) -> Result<(), ApiError> {
     let Some(source) = source else { return Ok(()) };
     let function = function_named(cx, name, None)?;
-    match source.split(':').nth(2) {
-        Some("sqs") => queue_check::check_queue(cx, &function, source).await,
-        Some("dynamodb" | "kinesis") => queue_check::check_stream(cx, &function, source).await,
+    match Arn::parts(source).service {
+        "sqs" => queue_check::check_queue(cx, &function, source).await,
+        "dynamodb" | "kinesis" => queue_check::check_stream(cx, &function, source).await,
         _ => Ok(()),
     }
 }

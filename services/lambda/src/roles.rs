@@ -2,6 +2,7 @@
 //! function's destinations and sources need. An operator enables most of them.
 
 use hearth_aws_protocol::ApiError;
+use hearth_core::Arn;
 use hearth_core::iam::LAMBDA_SERVICE;
 use hearth_core::name::FunctionRef;
 use hearth_kit::Context;
@@ -100,7 +101,7 @@ fn check_provided(
 /// Returns the action that sends to a destination, and the action's resource.
 fn send_permission(destination: &str) -> Option<(&'static str, String)> {
     let resource = destination.to_owned();
-    Some(match destination.split(':').nth(2)? {
+    Some(match Arn::parse(destination)?.service {
         "sqs" => ("sqs:SendMessage", resource),
         "sns" => ("sns:Publish", resource),
         "s3" => ("s3:PutObject", format!("{resource}/*")),

@@ -7,6 +7,7 @@ use hearth_aws_protocol::protocol::rest_json::jackson;
 use hearth_aws_protocol::shape::Kind;
 use hearth_aws_protocol::validate::Violation;
 use hearth_aws_protocol::{ApiError, of_set};
+use hearth_core::Arn;
 use serde_json::{Map, Value};
 
 use super::{MODEL, codes};
@@ -154,7 +155,7 @@ fn layer_version(members: &Map<String, Value>) -> Result<(), ApiError> {
 /// Checks that a stream has a position to start from. Queues and topics do not need one.
 fn starting_position(members: &Map<String, Value>) -> Result<(), ApiError> {
     let source = text(members, "EventSourceArn").unwrap_or_default();
-    let service = source.split(':').nth(2).unwrap_or_default();
+    let service = Arn::parts(source).service;
     let is_stream = ["kinesis", "dynamodb", "kafka"].contains(&service);
     if is_stream && members.get("StartingPosition").is_none_or(Value::is_null) {
         return Err(ApiError::new(

@@ -10,6 +10,7 @@ use crate::{
     UntagResourceRequest, codes,
 };
 use hearth_aws_protocol::ApiError;
+use hearth_core::Arn;
 use hearth_core::limits::TAGS_MAX;
 use hearth_core::logs::{GroupIdentifier, GroupName, LogArn, LogGroupChange};
 use hearth_core::store::Stored;
@@ -55,7 +56,7 @@ async fn tags(cx: &Context, name: GroupName) -> Result<Tags, ApiError> {
 
 /// Returns the kind and the name of a resource that is no group.
 fn other(arn: Option<&str>) -> Option<(&str, &str)> {
-    let (kind, name) = arn?.splitn(6, ':').nth(5)?.split_once(':')?;
+    let (kind, name) = Arn::parse(arn?)?.resource.split_once(':')?;
     matches!(kind, "destination" | "delivery-destination").then_some((kind, name))
 }
 

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use hearth_aws_protocol::ApiError;
+use hearth_core::Arn;
 use hearth_core::store::Stored;
 use hearth_kit::{Context, Found, New, page, too_many_writers};
 use serde::{Deserialize, Serialize};
@@ -60,7 +61,7 @@ fn no_source() -> ApiError {
 
 /// Returns the kind of a destination by its resource.
 fn kind(target: &str) -> Option<&'static str> {
-    match target.split(':').nth(2)? {
+    match Arn::parse(target)?.service {
         "s3" => Some("S3"),
         "logs" => Some("CWL"),
         "firehose" => Some("FH"),

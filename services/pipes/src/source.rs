@@ -1,5 +1,6 @@
 //! The source of a pipe as an event source mapping. Both have the same settings with other names.
 
+use hearth_core::Arn;
 use hearth_core::ids::UnixMs;
 use hearth_core::mapping::{Mapping, MappingMembers};
 use hearth_core::name::FunctionName;
@@ -119,7 +120,7 @@ fn members(settings: &Settings) -> MappingMembers {
         if !access.is_empty() {
             put("SourceAccessConfigurations", access.into());
         }
-        let service = source.split(':').nth(2).unwrap_or_default();
+        let service = Arn::parts(source).service;
         if ["sqs", "kinesis", "dynamodb", "kafka"].contains(&service) {
             put("FunctionResponseTypes", json!(["ReportBatchItemFailures"]));
         }

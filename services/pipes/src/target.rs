@@ -3,6 +3,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use hearth_core::Arn;
 use hearth_events::model::HttpParameters;
 use hearth_events::{call_api, call_destination};
 use hearth_kit::{Context, Error, Failure, Question};
@@ -213,7 +214,7 @@ async fn batch(cx: &Context, facts: &Facts<'_>) -> Result<Batch, Failure> {
     let (service, resource) = parts(arn);
     let (service, operation, input, list, most) = match service {
         "sqs" => {
-            let account = arn.split(':').nth(4).unwrap_or_default();
+            let account = Arn::parts(arn).account;
             let url = format!("{}/{account}/{resource}", cx.asked.origin);
             let input = json!({ "QueueUrl": url });
             ("sqs", "SendMessageBatch", input, "Entries", 10)

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use hearth_core::Arn;
 use hearth_kit::{Context, New};
 use http::request::Parts;
 use http::{Method, Request, Response};
@@ -114,13 +115,13 @@ async fn check_targets(cx: &Context, bucket: &str, entries: &[Entry]) -> Result<
         if failure.is_passing() {
             return Err(failure.into());
         }
-        let kind = match target.split(':').nth(2) {
-            Some("lambda") => {
+        let kind = match Arn::parts(target).service {
+            "lambda" => {
                 let reason = format!("Not authorized to invoke function [{target}]");
                 refused.push((format!("{target}, null"), reason));
                 continue;
             }
-            Some("sqs") => "queue",
+            "sqs" => "queue",
             _ => "topic",
         };
         let is_missing = failure.is_missing() || !deliver::exists(cx, target).await;

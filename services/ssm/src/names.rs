@@ -4,6 +4,7 @@
 //! than one level, `/path/name`, always begins with a slash.
 
 use crate::model::codes;
+use hearth_core::Arn;
 use hearth_kit::{Error, Scope};
 
 use crate::invalid;
@@ -168,10 +169,12 @@ impl Reference {
 
 /// Returns the name in an ARN, with its slash and its selector.
 fn resource_of<'a>(scope: Scope<'_>, arn: &'a str) -> Result<&'a str, Error> {
-    let parts: Vec<&str> = arn.splitn(6, ':').collect();
-    let [_, _, _, region, account, resource] = parts[..] else {
-        return Err(invalid(MALFORMED));
-    };
+    let Arn {
+        region,
+        account,
+        resource,
+        ..
+    } = Arn::parse(arn).ok_or_else(|| invalid(MALFORMED))?;
     let kind = resource.split(['/', ':']).next().unwrap_or_default();
     if region != scope.region {
         return Err(invalid(format!("Incorrect region in: {arn}")));

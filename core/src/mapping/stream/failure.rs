@@ -9,6 +9,7 @@ use super::Origin;
 use super::lanes::Batch;
 use super::topic::KafkaTopic;
 use super::tumbling::in_seconds;
+use crate::Arn;
 use crate::ids::{UnixMs, timestamp};
 
 /// The reason why records are given up.
@@ -102,7 +103,7 @@ struct BatchInfo<'a> {
 impl Failure<'_> {
     /// Returns the document, JSON. `event` is the whole event, which only buckets get.
     pub fn document(&self, event: Option<&str>) -> String {
-        let is_kinesis = self.origin.source_arn.split(':').nth(2) == Some("kinesis");
+        let is_kinesis = Arn::parts(self.origin.source_arn).service == "kinesis";
         let time = |at: UnixMs| {
             if is_kinesis {
                 timestamp(at.0)
@@ -129,7 +130,7 @@ impl Failure<'_> {
             (None, info)
         };
         let is_exhausted = self.condition == Condition::RetryAttemptsExhausted;
-        let is_pipe = self.receiver_arn.split(':').nth(2) == Some("pipes");
+        let is_pipe = Arn::parts(self.receiver_arn).service == "pipes";
         let condition = format!("{:?}", self.condition);
         let last = self.batch.last.as_ref().filter(|_| !is_pipe);
         let document = Document {

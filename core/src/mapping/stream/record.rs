@@ -8,6 +8,7 @@ use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
+use crate::Arn;
 use crate::ids::UnixMs;
 use crate::mapping::Filters;
 
@@ -93,7 +94,7 @@ pub(super) fn time(seconds: f64) -> UnixMs {
 }
 
 fn region(arn: &str) -> &str {
-    arn.split(':').nth(3).unwrap_or_default()
+    Arn::parts(arn).region
 }
 
 /// Returns a value as JSON.

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use hearth_aws_client::ServiceError;
+use hearth_core::Arn;
 use hearth_core::ids::AccountId;
 use hearth_core::mapping::Mapping;
 use serde::{Deserialize, Serialize};
@@ -79,7 +80,7 @@ pub enum Unreadable {
 /// Returns the name in the ARN of a broker or a cluster: `...:broker:name:id`,
 /// `...:cluster/name/id`.
 fn name(arn: &str) -> &str {
-    let resource = arn.splitn(6, ':').nth(5).unwrap_or_default();
+    let resource = Arn::parts(arn).resource;
     resource.split([':', '/']).nth(1).unwrap_or_default()
 }
 
@@ -103,7 +104,7 @@ impl Brokers {
                 ca: named.map(|named| named.ca.clone()).unwrap_or_default(),
             });
         };
-        if arn.split(':').nth(4) != Some(account.as_str()) {
+        if Arn::parts(arn).account != account.as_str() {
             return Err(Unreadable::OtherAccount);
         }
         let exact = [arn.as_str(), name(arn)];

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use hearth_aws_apis::authorization::{INVOKE, verify_signature};
 use hearth_aws_apis::jwt::{self, Keys, Refused, Wanted};
 use hearth_aws_protocol::codes as shared;
+use hearth_core::Arn;
 use hearth_core::bounded::regex::Regex;
 use hearth_core::policy::Said;
 use hearth_kit::Error;
@@ -69,7 +70,7 @@ fn issuer(provider: &str) -> Option<String> {
         return Some(provider.to_owned());
     }
     // "arn:aws:cognito-idp:{region}:{account_id}:userpool/{user_pool_id}".
-    let region = provider.split(':').nth(3)?;
+    let region = Arn::parse(provider)?.region;
     let (_, pool) = provider.rsplit_once(":userpool/")?;
     Some(format!("https://cognito-idp.{region}.amazonaws.com/{pool}"))
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use hearth_core::Arn;
 use hearth_kit::Failure;
 use serde_json::{Map, Value, json};
 
@@ -76,7 +77,7 @@ fn whole(properties: &Map<String, Value>, changed: &BTreeSet<String>) -> Value {
     });
     // All other sources need parameters.
     let source = properties.get("Source").map(text).unwrap_or_default();
-    if source.split(':').nth(2) == Some("sqs") {
+    if Arn::parts(&source).service == "sqs" {
         all["SourceParameters"]["SqsQueueParameters"] = json!({});
     }
     // A pipe may be stopped by hand, and no other change starts it.

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use hearth_aws_protocol::ApiError;
+use hearth_core::Arn;
 use hearth_core::error::{Error, ErrorCode, Result as CoreResult};
 use hearth_kit::Context;
 use hearth_routing::durable::{DurableExecutions, Start};
@@ -149,7 +150,7 @@ pub(super) struct Executions(pub(super) Context);
 
 impl Executions {
     fn of(&self, arn: &str) -> Option<Context> {
-        let account = arn.split(':').nth(4)?.parse().ok()?;
+        let account = Arn::parse(arn)?.owner()?;
         Some(self.0.in_account(&account))
     }
 }

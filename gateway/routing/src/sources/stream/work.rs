@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use hearth_core::Arn;
 use hearth_core::events::document::sendable;
 use hearth_core::events::retry::AttemptEnd;
 use hearth_core::ids::UnixMs;
@@ -125,12 +126,12 @@ impl Stream {
             return Ok(topic.write(self.secrets(role), name, documents).await?);
         }
         let services = &self.events.services;
-        let sent = match arn.split(':').nth(2) {
-            Some("sns") => {
+        let sent = match Arn::parts(arn).service {
+            "sns" => {
                 let text = failure.document(None);
                 services.publish(&sender, arn, &sendable(&text), &[]).await
             }
-            Some("s3") => {
+            "s3" => {
                 let event = self.event(shard, job, role);
                 let text = failure.document(Some(&event));
                 let key = object_key(&self.mapping.id, shard, at, &random);
