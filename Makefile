@@ -225,7 +225,7 @@ check: lints
 fix: lints
 	cargo clippy --locked --workspace --all-targets --fix --allow-dirty --allow-staged
 	cargo fmt --all
-	HEARTH_WRITE=1 cargo test --locked --workspace --lib that_work
+	HEARTH_WRITE=1 cargo test --locked --workspace --exclude hearth-fuzz --lib that_work
 
 bench: PROFILE = release
 bench: runtimes

@@ -18,14 +18,22 @@
 mod calculate;
 #[path = "../../../services/cloudformation/src/cidr.rs"]
 mod cidr;
+#[path = "../../../gateway/src/outside/document.rs"]
+mod document;
+#[path = "../../../gateway/src/outside/expression.rs"]
+mod expression;
 #[path = "../../../services/cloudformation/src/foreach.rs"]
 mod foreach;
 #[path = "../../../services/cloudformation/src/functions.rs"]
 mod functions;
 #[path = "../../../services/logs/src/insights/mod.rs"]
 mod insights;
+#[path = "../../../storage/src/limits.rs"]
+mod limits;
 #[path = "../../../services/cloudwatch/src/math.rs"]
 mod math;
+#[path = "../../../gateway/src/outside/partiql.rs"]
+mod partiql;
 mod targets;
 #[path = "../../../aws/apis/src/vtl/mod.rs"]
 mod vtl;
@@ -36,6 +44,7 @@ pub type Target = fn(&[u8]);
 /// The targets by the names of their folders in `corpus/`.
 pub const TARGETS: &[(&str, Target)] = &[
     ("cloudformation", targets::cloudformation),
+    ("dynamodb", targets::dynamodb),
     ("event_pattern", targets::event_pattern),
     ("insights", targets::insights),
     ("json", targets::json),

@@ -10,10 +10,10 @@ use hearth_core::bounded::{self, memory_limit};
 use hearth_core::policy::{Policy, Request};
 use hearth_core::schedule::{Schedule, Utc};
 use hearth_core::{logs, metrics, pattern};
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 
 use crate::functions::{Known, Output, Unresolved};
-use crate::{calculate, foreach, functions, math};
+use crate::{calculate, document, expression, foreach, functions, limits, math, partiql};
 
 const NOW_MS: u64 = 1_700_000_000_000;
 
@@ -25,6 +25,22 @@ static MODELS: [LazyLock<Model>; 5] = [
     LazyLock::new(|| Model::read(include_str!("../../../services/cloudwatch/model.json"))),
     LazyLock::new(|| Model::read(include_str!("../../../services/ec2/model.json"))),
 ];
+
+/// The embedded DynamoDB with the table `ttt`, which has one item.
+static DATABASE: LazyLock<dynoxide::Database> = LazyLock::new(|| {
+    let database = dynoxide::Database::memory().expect("a database in memory opens");
+    let table = json!({
+        "TableName": "ttt", "BillingMode": "PAY_PER_REQUEST",
+        "KeySchema": [{"AttributeName": "id", "KeyType": "HASH"}],
+        "AttributeDefinitions": [{"AttributeName": "id", "AttributeType": "S"}],
+    });
+    let table = serde_json::from_value(table).expect("the request is valid");
+    database.create_table(table).expect("the table is new");
+    let item = json!({"TableName": "ttt", "Item": {"id": {"S": "a"}, "n": {"N": "1"}}});
+    let item = serde_json::from_value(item).expect("the request is valid");
+    database.put_item(item).expect("the table exists");
+    database
+});
 
 /// Splits an input at NUL bytes. Missing fields are empty, and the last one has the rest.
 fn raw_fields<const N: usize>(input: &[u8]) -> [&[u8]; N] {
@@ -251,4 +267,30 @@ pub(crate) fn metric_math(input: &[u8]) {
     };
     let expressions = BTreeMap::from([("e".to_owned(), expression)]);
     drop(calculate::Scope::new(&expressions, &metrics, &[], &span).series("e"));
+}
+
+/// Fields: an expression or a PartiQL statement, and the JSON of its request. The gateway reads the text
+/// for its permissions. The embedded server parses it if it is within the limits.
+pub(crate) fn dynamodb(input: &[u8]) {
+    let [text, request] = fields(input);
+    let _ = limits::check_request(request.as_bytes());
+    let request = document::Json::parse(request.as_bytes()).unwrap_or(document::Json::Null);
+    if let Some(tokens) = expression::of_expression(&text, &request) {
+        expression::leading_keys(&tokens, "id");
+    }
+    partiql::parse(&text, request.get("Parameters").elements());
+    let values = json!({":v": {"S": "a"}});
+    if limits::check_expression("FilterExpression", &text).is_ok() {
+        let scan = json!({"TableName": "ttt", "FilterExpression": text, "ExpressionAttributeValues": values});
+        let _ = serde_json::from_value(scan).map(|scan| DATABASE.scan(scan));
+        let update = json!({
+            "TableName": "ttt", "Key": {"id": {"S": "a"}}, "UpdateExpression": text,
+            "ExpressionAttributeValues": values, "ConditionExpression": "attribute_not_exists(id)",
+        });
+        let _ = serde_json::from_value(update).map(|update| DATABASE.update_item(update));
+    }
+    if limits::check_statement(&text).is_ok() {
+        let statement = serde_json::from_value(json!({"Statement": text}));
+        let _ = statement.map(|statement| DATABASE.execute_statement(statement));
+    }
 }
