@@ -5,7 +5,7 @@ import json
 import pytest
 
 from harness import create, until
-from principals import ACCOUNT, allow, create_role, create_user, deny, error_of, is_denied, policy
+from principals import ACCOUNT, Principal, allow, create_role, create_user, deny, error_of, is_denied, policy
 
 HANDLER = {"app.py": "def handler(event, context):\n    return 'ran'\n"}
 
@@ -144,6 +144,69 @@ def test_a_role_that_no_longer_trusts_a_service_is_not_used(cluster, root, name)
     assert until(status, "the update").startswith("UPDATE_ROLLBACK")
     attributes = sqs.get_queue_attributes(QueueUrl=sqs.get_queue_url(QueueName=name)["QueueUrl"], AttributeNames=["All"])
     assert attributes["Attributes"]["VisibilityTimeout"] == "1"
+
+
+def deploy(client, name, resources, **members):
+    """Creates a stack, and returns its final status."""
+    client.create_stack(StackName=name, TemplateBody=json.dumps({"Resources": resources}), **members)
+
+    def status():
+        status = client.describe_stacks(StackName=name)["Stacks"][0]["StackStatus"]
+        return None if status.endswith("IN_PROGRESS") else status
+
+    return until(status, "the stack")
+
+
+def test_a_stack_keeps_the_tags_of_its_session(cluster, root, name):
+    trust = policy({"Effect": "Allow", "Principal": {"AWS": ACCOUNT}, "Action": ["sts:AssumeRole", "sts:TagSession"]})
+    role = create_role(cluster, {"AWS": ACCOUNT}, allow(), deny("sqs:*", **equals("aws:PrincipalTag/level", "low")), name=name)
+    root("iam").update_assume_role_policy(RoleName=name, PolicyDocument=trust)
+    for level, status in [("low", "ROLLBACK_COMPLETE"), ("high", "CREATE_COMPLETE")]:
+        session = root("sts").assume_role(RoleArn=role, RoleSessionName=level, Tags=[{"Key": "level", "Value": level}])
+        client = Principal(cluster, session["Credentials"]).cloudformation
+        assert deploy(client, f"{name}-{level}", {"Q": {"Type": "AWS::SQS::Queue"}}) == status
+
+
+def test_restrictions_of_a_stack_that_are_not_enforced_are_rejected(root, name):
+    for members in ({"ResourceTypes": ["AWS::SNS::Topic"]}, {"StackPolicyBody": policy(deny("Update:*", Principal="*"))}):
+        assert "does not enforce" in error_of(root("cloudformation").create_stack, StackName=name, TemplateBody="{}", **members)[1]
+
+
+def test_a_deny_by_tag_does_not_stop_work_on_other_resources(cluster, name):
+    user = create_user(cluster, allow(), deny(**equals("aws:ResourceTag/env", "prod")), deny(**equals("aws:RequestTag/env", "prod")))
+    assert deploy(user.cloudformation, name, {"B": {"Type": "AWS::S3::Bucket"}}) == "CREATE_COMPLETE"
+    user.s3.create_bucket(Bucket=name)
+    user.cloudwatch.describe_alarms()
+    user.ecr.describe_repositories()
+    user.logs.create_log_group(logGroupName=name)
+    user.events.put_rule(Name=name, EventPattern='{"source":["a"]}')
+    user.events.put_targets(Rule=name, Targets=[{"Id": "a", "Arn": f"arn:aws:logs:us-east-1:{ACCOUNT}:log-group:{name}"}])
+    api = user.apigatewayv2.create_api(Name=name, ProtocolType="HTTP")["ApiId"]
+    user.apigatewayv2.create_integration(
+        ApiId=api, IntegrationType="AWS_PROXY", PayloadFormatVersion="2.0", CredentialsArn=create_role(cluster, "apigateway"),
+        IntegrationUri=f"arn:aws:lambda:us-east-1:{ACCOUNT}:function:{name}")
+
+
+def test_a_policy_for_the_streams_of_a_group_admits_their_operations(cluster, root, name):
+    root("logs").create_log_group(logGroupName=name)
+    logs = create_user(cluster, allow("logs:*", f"arn:aws:logs:*:*:log-group:{name}:log-stream:*")).logs
+    logs.create_log_stream(logGroupName=name, logStreamName="s")
+    logs.filter_log_events(logGroupName=name)
+    assert is_denied(logs.delete_log_group, logGroupName=name)
+
+
+def test_a_member_that_the_server_ignores_does_not_hide_attributes(cluster, root, name):
+    root("dynamodb").create_table(
+        TableName=name, BillingMode="PAY_PER_REQUEST", KeySchema=[{"AttributeName": "id", "KeyType": "HASH"}],
+        AttributeDefinitions=[{"AttributeName": "id", "AttributeType": "S"}])
+    client = create_user(cluster, allow("dynamodb:GetItem", **equals("dynamodb:Select", "SPECIFIC_ATTRIBUTES"))).dynamodb
+
+    def add_member(params, **_):
+        params["body"] = params["body"].replace(b'"Key"', b'"AttributesToGet": ["id"], "Key"')
+
+    client.meta.events.register("before-call.dynamodb.TransactGetItems", add_member)
+    code, message = error_of(client.transact_get_items, TransactItems=[{"Get": {"TableName": name, "Key": {"id": {"S": "a"}}}}])
+    assert code == "ValidationException" and "AttributesToGet" in message
 
 
 def test_the_policy_of_a_topic_decides_about_alarms(root, name):

@@ -104,8 +104,8 @@ def test_no_disk_has_a_secret_in_clear(cluster, secrets, unique):
     marker = f"marker-{uuid.uuid4().hex}"
     secrets.create_secret(Name=unique, SecretString=marker, Description=f"shown-{marker[7:]}")
     data = cluster.data_dir / "data"
-    until(lambda: holders(f"shown-{marker[7:]}", data), "what is not secret is found by this search")
-    assert holders(marker, data) == []
+    assert holders(cluster.info["access_key_id"], data), "the search finds plain text"
+    assert holders(marker[7:], data) == []
 
 
 def test_a_function_rotates_a_secret(cluster, client, secrets, unique, name):

@@ -182,7 +182,9 @@ async fn put(
 pub fn line(format: &str, variable: impl Fn(&str) -> Option<String>) -> String {
     let mut line = String::new();
     let mut rest = format;
-    while let Some((before, after)) = rest.split_once("$context.") {
+    while line.len() <= LINE_MAX_BYTES
+        && let Some((before, after)) = rest.split_once("$context.")
+    {
         let is_name = |letter: char| letter.is_ascii_alphanumeric() || "._-".contains(letter);
         let end = after.find(|letter| !is_name(letter)).unwrap_or(after.len());
         let name = after[..end].trim_end_matches(['.', '-']);
@@ -206,6 +208,13 @@ pub fn member(context: &Value, name: &str) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn repeated_variables_do_not_multiply_a_long_value() {
+        let format = "$context.a ".repeat(5_000);
+        let line = line(&format, |_| Some("x".repeat(30_000)));
+        assert!(line.len() < 3 * LINE_MAX_BYTES);
+    }
 
     #[test]
     fn a_line_has_the_form_of_the_stage() {

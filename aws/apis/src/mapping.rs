@@ -198,11 +198,17 @@ fn scalar(value: &Value) -> Option<String> {
     }
 }
 
-/// Replaces `${stageVariables.name}` in a text.
+/// The length after which variables in a setting are no longer replaced. Each variable may be long, and
+/// may be repeated thousands of times.
+pub const EXPANDED_MAX_BYTES: usize = 256 << 10;
+
+/// Replaces `${stageVariables.name}` in a text, up to [`EXPANDED_MAX_BYTES`].
 pub fn with_variables(text: &str, variables: &Map<String, Value>) -> String {
     const BEGIN: &str = "${stageVariables.";
     let (mut done, mut rest) = (String::new(), text);
-    while let Some((before, after)) = rest.split_once(BEGIN) {
+    while done.len() <= EXPANDED_MAX_BYTES
+        && let Some((before, after)) = rest.split_once(BEGIN)
+    {
         let Some((name, behind)) = after.split_once('}') else {
             break;
         };

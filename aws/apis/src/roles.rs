@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 
-use hearth_kit::{Context, Error, Failure, Question};
+use hearth_kit::{Context, Error, Failure};
 use serde_json::{Map, Value};
 
 use crate::mapping::with_variables;
@@ -103,10 +103,7 @@ impl RoleUses {
 /// # Errors
 /// The caller's policies do not allow it.
 pub fn authorize_pass(cx: &Context, role: &str) -> Result<(), Error> {
-    cx.permissions.ask(&Question {
-        context: &[("iam:passedtoservice", PRINCIPAL)],
-        ..Question::new("iam:PassRole", role)
-    })
+    cx.check_pass_role(role, PRINCIPAL)
 }
 
 /// Returns the context of a role that trusts API Gateway.
@@ -120,7 +117,7 @@ pub fn assume_role(cx: &Context, role: &str) -> Result<Context, Failure> {
 #[cfg(test)]
 mod tests {
     use hearth_aws_protocol::codes;
-    use hearth_kit::{Memory, Permissions};
+    use hearth_kit::{Memory, Permissions, Question};
     use serde_json::json;
 
     use super::*;

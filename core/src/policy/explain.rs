@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use super::pattern::is_oversized;
 use super::{Effect, LANGUAGE, Policy, Request, Said, Statement, Values};
 
 /// A statement that denies a request, or that would allow it if a condition key were known.
@@ -45,6 +46,9 @@ impl Policy {
     /// Returns the first statement with this effect that applies, or would if unknown keys matched.
     /// An `Allow` is returned only in the second case.
     pub fn cause(&self, effect: Effect, request: &Request<'_>) -> Option<Cause<'_>> {
+        if is_oversized(request) {
+            return None;
+        }
         let has_variables = self.version == LANGUAGE;
         self.statement
             .iter()
@@ -68,7 +72,8 @@ impl Policy {
     /// Returns the effects of the statements that apply to a request.
     pub fn effects(&self, request: &Request<'_>) -> Vec<Effect> {
         let has_variables = self.version == LANGUAGE;
-        let all = self.statement.iter();
+        let is_bounded = !is_oversized(request);
+        let all = self.statement.iter().filter(|_| is_bounded);
         let applying = all.filter(|one| one.reach(request, has_variables) > Said::Nothing);
         applying.map(|statement| statement.effect).collect()
     }
@@ -76,6 +81,9 @@ impl Policy {
     /// Returns the condition keys that the request lacks, of the statements about its action and
     /// resource.
     pub fn missing_keys(&self, request: &Request<'_>) -> Vec<&str> {
+        if is_oversized(request) {
+            return Vec::new();
+        }
         let is_about = |statement: &&Statement| {
             let mut unconditional = Statement::clone(statement);
             unconditional.condition.clear();

@@ -27,6 +27,14 @@ const SOURCE_FUNCTION: &str = "lambda:sourcefunctionarn";
 /// The keys about tags, which an action that is newer than `actions.json` may have.
 const TAGS: [&str; 3] = [RESOURCE_TAGS, "aws:requesttag/", "aws:tagkeys"];
 
+/// The actions that list all resources if the request names none. The reference marks their resource as
+/// required.
+const LISTS: [&str; 3] = [
+    "cloudwatch:DescribeAlarmHistory",
+    "cloudwatch:DescribeAlarms",
+    "ecr:DescribeRepositories",
+];
+
 /// An action of IAM.
 #[derive(Debug, Deserialize)]
 struct Action {
@@ -100,7 +108,7 @@ impl Request<'_> {
 
 /// Whether AWS authorizes an action for particular resources, and never for `*`.
 pub fn needs_resource(action: &str) -> bool {
-    let action = Action::find(action);
+    let action = Action::find(action).filter(|_| !LISTS.contains(&action));
     action.is_some_and(|action| action.resources.iter().any(|kind| kind.ends_with('*')))
 }
 

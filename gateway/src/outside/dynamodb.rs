@@ -302,6 +302,10 @@ fn item<'a>(
     action: &str,
     request: &'a Json,
 ) -> Result<Access<'a>, ApiError> {
+    // Transactions do not have this member, so the server would return all attributes.
+    if call.operation.starts_with("Transact") && request.has("AttributesToGet") {
+        return Err(invalid("AttributesToGet"));
+    }
     let table = table(scope, request.required("TableName")?)?;
     let mut needed = of_items(call, &table, action, attributes(request));
     if action == "GetItem" {

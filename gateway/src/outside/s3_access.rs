@@ -11,6 +11,9 @@ use super::s3_actions::{OF_BUCKETS, OF_HEADERS, OF_OBJECTS, OF_POSTS, actions};
 use super::xml::{Element, malformed};
 use super::{Needed, Tags, query_pairs};
 
+/// The SHA-256 of an empty body.
+const EMPTY_SHA256: &str = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
+
 /// The parameters that are not subresources. Any other one may select an operation of the server.
 const PARAMETERS: &str = "bucket-region continuation-token delete delimiter encoding-type \
     fetch-owner id key-marker list-type marker max-buckets max-keys max-parts max-uploads \
@@ -196,8 +199,17 @@ impl Address {
             let implied = implied.into_iter().filter(|(is_implied, _)| *is_implied);
             actions.extend(implied.map(|(_, action)| action.to_owned()));
         }
+        // The body of `CreateBucket` may have tags. They stay unknown unless it is empty.
+        let is_empty = match header(headers, "content-length") {
+            Some(length) => length == "0",
+            None => header(headers, "x-amz-content-sha256").as_deref() == Some(EMPTY_SHA256),
+        };
         let all = actions.iter().map(|action| {
             let mut needed = in_bucket(action, (&self.bucket, ""), headers);
+            if is_empty && action == "s3:CreateBucket" {
+                needed.set_tags("aws:requesttag/", &Vec::new());
+                needed.set("aws:tagkeys", None::<&str>);
+            }
             for name in ["delimiter", "max-keys", "prefix"] {
                 needed.set(&format!("s3:{name}"), self.parameter(name));
             }

@@ -19,7 +19,12 @@ pub(crate) fn authorize<'a>(
             return Ok(());
         }
         let action = format!("apigateway:{}", operation.method);
-        let arn = resource(&cx.region, operation.uri, &members.named);
+        let mut arn = resource(&cx.region, operation.uri, &members.named);
+        // Handlers ignore the case of domain names.
+        if let Some(name) = text(&members.named, "DomainName") {
+            let path = format!("/domainnames/{name}");
+            arn = arn.replacen(&path, &path.to_ascii_lowercase(), 1);
+        }
         cx.permissions.check(&action, &arn)
     })
 }

@@ -18,10 +18,36 @@ pub(crate) const KEYS: ConditionKeys = &[
         "cloudformation:importresourcetypes",
         "ResourcesToImport.ResourceType",
     ),
+    ("cloudformation:resourcetypes", "ResourceTypes"),
     ("cloudformation:rolearn", "RoleARN"),
     ("cloudformation:stackpolicyurl", "StackPolicyURL"),
     ("cloudformation:templateurl", "TemplateURL"),
 ];
+
+/// The members that restrict an operation on AWS, and that Hearth cannot enforce.
+const UNENFORCED: [&str; 5] = [
+    "ResourceTypes",
+    "StackPolicyBody",
+    "StackPolicyDuringUpdateBody",
+    "StackPolicyDuringUpdateURL",
+    "StackPolicyURL",
+];
+
+/// Checks the constraints of an input, and rejects restrictions that would have no effect.
+pub(crate) fn validate(operation: &'static Operation, members: &Members) -> Result<(), Error> {
+    crate::MODEL.check(operation, members)?;
+    let is_set = |name: &&str| match members.named.get(*name) {
+        None | Some(Value::Null) => false,
+        Some(Value::Array(items)) => !items.is_empty(),
+        Some(text) => text != "",
+    };
+    match UNENFORCED.into_iter().find(is_set) {
+        Some(name) => Err(crate::invalid(format!(
+            "Hearth does not enforce {name}. Leave it out, and limit the stack with a role (RoleARN)."
+        ))),
+        None => Ok(()),
+    }
+}
 
 /// Checks that the caller may run an operation with these members.
 pub(crate) fn authorize<'a>(

@@ -9,6 +9,7 @@
 
 use std::collections::BTreeMap;
 
+use hearth_core::iam::SessionAttributes;
 use hearth_kit::{Found, Stored, Watched};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -132,6 +133,9 @@ pub(crate) struct Operation {
     /// ARN of the role or user that asked for the operation. Empty for the account itself.
     #[serde(default)]
     pub(crate) caller: String,
+    /// The tags and the source identity of the caller's session.
+    #[serde(default)]
+    pub(crate) session: SessionAttributes,
     /// The resources that are left as they are, or are not deleted.
     #[serde(default)]
     pub(crate) skipped: Vec<String>,

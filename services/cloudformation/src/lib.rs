@@ -67,6 +67,7 @@ pub fn service() -> Service {
         .authorizing(access::authorize)
         .with_keys(access::KEYS)
         .tagged(access::tags)
+        .validating(access::validate)
         .watching::<Stack>()
         .working(work::work)
         .every_few_minutes(|cx| Box::pin(requests::forget(cx)))

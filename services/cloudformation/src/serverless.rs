@@ -32,7 +32,9 @@ pub(crate) async fn translate(
 ) -> Result<Value, Error> {
     let tenant = Some(cx.account().as_str());
     // The function only translates. The caller creates the resources, with its own permissions.
-    let cx = &cx.in_account(&AccountId::platform()).resume_as(None);
+    let cx = &cx
+        .in_account(&AccountId::platform())
+        .resume_as(None, &Default::default());
     let name = &function_name();
     let policies: Map<String, Value> = aws_policies()
         .map(|(arn, policy)| (policy.name, arn.into()))

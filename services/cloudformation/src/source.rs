@@ -69,8 +69,6 @@ pub(crate) fn place(url: &str) -> Option<(String, String)> {
 
 /// Reads an object. The key is escaped as in a URL.
 async fn read(cx: &Context, bucket: &str, key: &str) -> Result<String, Failure> {
-    let arn = format!("arn:aws:s3:::{bucket}/{key}");
-    cx.permissions.check("s3:GetObject", &arn)?;
     let request = Request::get(format!("/{bucket}/{key}")).body(Bytes::new());
     let request = request.map_err(|error| Failure::new("InvalidURI", error.to_string(), 400))?;
     let response = cx.platform.send(cx, "s3", request).await?;

@@ -95,6 +95,10 @@ pub(crate) fn operation(cx: &Context, kind: Kind, token: Option<String>) -> Oper
             true => String::new(),
             false => cx.caller.role_arn().unwrap_or_else(|| cx.caller.arn()),
         },
+        session: match &cx.caller.identity {
+            Identity::Role { attributes, .. } => attributes.as_ref().clone(),
+            _ => Default::default(),
+        },
         started_ms: cx.platform.unix_ms(),
         ..Operation::default()
     }

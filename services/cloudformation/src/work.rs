@@ -234,7 +234,9 @@ fn identity(owner: &Context, stack: &Stack) -> Context {
             .unwrap_or_else(|_| anonymous()),
         (None, Some(operation)) => {
             let caller = Some(operation.caller.as_str()).filter(|arn| !arn.is_empty());
-            owner.resume_as(caller).via("cloudformation")
+            owner
+                .resume_as(caller, &operation.session)
+                .via("cloudformation")
         }
         (None, None) => anonymous(),
     };

@@ -16,19 +16,19 @@ const TARGETS_MAX: usize = 5;
 
 /// Checks that the caller may have a rule write to a log group. No policy is asked later, when the
 /// events come.
-fn check_group(cx: &Context, bus: &BusName, arn: &str) -> Result<(), Error> {
+async fn check_group(cx: &Context, bus: &BusName, arn: &str) -> Result<(), Error> {
     if Arn::parts(arn).account != bus.account.as_str() || bus.account != *cx.account() {
         return Err(validation(format!(
             "Parameter {arn} is not valid. Reason: A rule writes to log groups of its own account alone."
         )));
     }
     let streams = format!("{}:log-stream:*", arn.trim_end_matches(":*"));
-    cx.permissions
-        .ask(&Question::new("logs:PutLogEvents", &streams))
+    cx.authorize(&Question::new("logs:PutLogEvents", &streams))
+        .await
 }
 
 /// Checks one target of a request for a rule of a bus.
-fn check(cx: &Context, bus: &BusName, target: &Target) -> Result<(), Error> {
+async fn check(cx: &Context, bus: &BusName, target: &Target) -> Result<(), Error> {
     let arn = target.arn.as_deref().unwrap_or_default();
     let id = target.id.as_deref().unwrap_or_default();
     if Arn::parse(arn).is_none() {
@@ -66,7 +66,7 @@ fn check(cx: &Context, bus: &BusName, target: &Target) -> Result<(), Error> {
         return Err(validation(text));
     }
     if Arn::parts(arn).service == "logs" {
-        check_group(cx, bus, arn)?;
+        check_group(cx, bus, arn).await?;
     }
     if deliver::needs_role(target) && target.role_arn.is_none() {
         return Err(validation(format!("RoleArn is required for target {arn}.")));
@@ -109,9 +109,9 @@ pub(crate) async fn put_targets(
 ) -> Result<PutTargetsResponse, Error> {
     let added = input.targets.unwrap_or_default();
     let bus = BusName::of(cx, input.event_bus_name.as_deref());
-    added
-        .iter()
-        .try_for_each(|target| check(cx, &bus, target))?;
+    for target in &added {
+        check(cx, &bus, target).await?;
+    }
     let place = (input.event_bus_name.as_deref(), input.rule.as_deref());
     change(cx, place, None, |targets| {
         for target in &added {

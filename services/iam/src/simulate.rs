@@ -18,9 +18,9 @@ use crate::{
     resource,
 };
 
-/// The most statements that one request evaluates, over all its actions and resources. A page ends
-/// early when they are used up.
-const STATEMENTS_MAX: usize = 20_000;
+/// The work of one request, as the bytes of its policies times those of the values that they are
+/// compared with. A page ends early when it is used up.
+const WORK_MAX: usize = 200_000_000;
 
 /// A policy with the id and the type that results show for it.
 struct NamedPolicy {
@@ -184,11 +184,19 @@ impl Simulation {
         };
         let all = self.identity.iter().chain(&self.resource);
         let all = all.chain(self.boundary.iter().flatten());
-        let statements: usize = all.map(|one| one.policy.statement.len()).sum();
-        let size = page
-            .size
-            .min(STATEMENTS_MAX / (statements + context.len()))
-            .max(1);
+        let policy_bytes: usize = all.map(|one| one.policy.text().len()).sum();
+        let longest = |texts: &[String]| texts.iter().map(String::len).max().unwrap_or_default();
+        let keys: usize = context
+            .iter()
+            .map(|(key, value)| key.len() + value.len())
+            .sum();
+        let work = (policy_bytes + 1_000) * (longest(&resources) + longest(actions) + keys);
+        if work > WORK_MAX {
+            return Err(invalid(
+                "The policies and the context entries are too large.",
+            ));
+        }
+        let size = page.size.min(WORK_MAX / work);
         let total = actions.len() * resources.len();
         let end = first.saturating_add(size).min(total);
         let evaluate = |pair: usize| {

@@ -117,14 +117,14 @@ impl Service {
                 }
             };
             match checked {
-                Ok(()) => return self.check_roles(cx, operation, members).await,
+                Ok(()) => return self.check_roles(&with_keys, operation, members),
                 Err(_) if permissions.load_tags(cx).await? => {}
                 Err(error) => return Err(error),
             }
         }
     }
 
-    async fn check_roles(
+    fn check_roles(
         &self,
         cx: &Context,
         operation: &Operation,
@@ -139,8 +139,7 @@ impl Service {
             .input
             .map(|shape| passed_roles(shape, &members.named));
         for role in roles.into_iter().flatten() {
-            cx.check_pass_role(role, &format!("{service}.amazonaws.com"))
-                .await?;
+            cx.check_pass_role(role, &format!("{service}.amazonaws.com"))?;
         }
         Ok(())
     }

@@ -39,7 +39,14 @@ const TAG_MEMBERS: [&str; 6] = [
 /// The most resources of one request whose tags are read. `DeleteAlarms` has 100.
 const RESOURCES_MAX: usize = 128;
 
-/// Returns the values at a path of members.
+/// The most evaluations of policies for one request, which is authorized before its lists are validated.
+const QUESTIONS_MAX: usize = 10_000;
+
+/// The most values of one member that become condition keys. Every policy denies a request with that
+/// many, so no value that is left out can matter.
+const VALUES_MAX: usize = 10_000;
+
+/// Returns the values at a path of members, at most [`VALUES_MAX`].
 fn values_at<'a>(members: &'a Map<String, Value>, path: &str) -> Vec<&'a Value> {
     let (first, rest) = path.split_once('.').unwrap_or((path, ""));
     let values = match members.get(first) {
@@ -48,10 +55,13 @@ fn values_at<'a>(members: &'a Map<String, Value>, path: &str) -> Vec<&'a Value> 
         Some(one) => std::slice::from_ref(one),
     };
     if rest.is_empty() {
-        return values.iter().collect();
+        return values.iter().take(VALUES_MAX).collect();
     }
     let inner = values.iter().filter_map(Value::as_object);
-    inner.flat_map(|inner| values_at(inner, rest)).collect()
+    inner
+        .flat_map(|inner| values_at(inner, rest))
+        .take(VALUES_MAX)
+        .collect()
 }
 
 /// Returns the condition keys that the input of an operation sets.
@@ -88,7 +98,7 @@ fn add_request_tags(facts: &mut Facts, tags: &Value, is_map: bool) {
     match tags {
         Value::String(key) => facts.add("aws:tagkeys", key.clone()),
         Value::Object(map) if is_map => {
-            for (key, value) in map {
+            for (key, value) in map.iter().take(VALUES_MAX) {
                 facts.add_request_tag(key, value.as_str().unwrap_or_default());
             }
         }
@@ -120,6 +130,8 @@ struct ResourceTags {
     loaded: BTreeMap<String, Facts>,
     /// The resource of the last question that was denied without its tags.
     wanted: Option<String>,
+    /// The number of questions so far.
+    questions: usize,
 }
 
 impl RequestPermissions {
@@ -177,6 +189,7 @@ impl RequestPermissions {
         is_allowed: impl FnOnce(&T) -> bool,
     ) -> T {
         let mut resources = self.resources();
+        resources.questions += 1;
         let mut context = question.context.to_vec();
         if question.action.split(':').next() == Some(self.service) {
             context.extend(self.keys.iter());
@@ -200,6 +213,9 @@ impl RequestPermissions {
 
 impl Judge for RequestPermissions {
     fn check(&self, question: &Question<'_>) -> Result<(), Error> {
+        if self.resources().questions >= QUESTIONS_MAX {
+            return Err(Error::validation("The request names too many resources."));
+        }
         self.evaluate(question, |full| self.caller.ask(full), Result::is_ok)
     }
 

@@ -9,10 +9,12 @@
 //! [anonymous](Context::in_account) context. It can read the account's documents, and call nothing.
 
 use hearth_aws_protocol::shape::{Kind, Shape};
+use hearth_core::iam::{IamEntity, SessionAttributes, role_named};
 use hearth_core::ids::AccountId;
 use hearth_core::policy::is_like;
 use serde_json::{Map, Value};
 
+use crate::authority::Facts;
 use crate::{Caller, Context, Error, Failure, Identity, Judge, Permissions, Question};
 
 impl Context {
@@ -62,15 +64,23 @@ impl Context {
     }
 
     /// Returns the context of the caller who started an operation that outlasts its request. `arn` is
-    /// that of a user or role of this account, or `None` for the account's root. A caller that was
-    /// deleted since has no permissions.
+    /// that of a user or role of this account, or `None` for the account's root. `session` has the
+    /// attributes of a role's session. A caller that was deleted since has no permissions.
     #[must_use]
-    pub fn resume_as(&self, arn: Option<&str>) -> Self {
-        let root = || Some((Caller::root(self.account().clone()), Permissions::all()));
-        match arn.map_or_else(root, |arn| self.platform.identity(self.account(), arn)) {
-            Some((caller, permissions)) => self.with_identity(caller, permissions),
-            None => self.in_account(self.account()),
+    pub fn resume_as(&self, arn: Option<&str>, session: &SessionAttributes) -> Self {
+        let Some(arn) = arn else {
+            return self.with_identity(Caller::root(self.account().clone()), Permissions::all());
+        };
+        let Some((mut caller, _)) = self.platform.identity(self.account(), arn) else {
+            return self.in_account(self.account());
+        };
+        if let Identity::Role { attributes, .. } = &mut caller.identity {
+            *attributes = session.clone().into();
+            // The credentials were temporary. The time of their issue is not kept.
+            caller.issued_ms = Some(0);
         }
+        let permissions = self.platform.permissions(&caller);
+        self.with_identity(caller, permissions)
     }
 
     /// Returns a context that may run `actions` on the account's resources that match `resource`, and
@@ -117,12 +127,21 @@ impl Context {
     ///
     /// # Errors
     /// The caller's policies do not allow it.
-    pub async fn check_pass_role(&self, role: &str, service: &str) -> Result<(), Error> {
-        self.authorize(&Question {
-            context: &[("iam:passedtoservice", service)],
+    pub fn check_pass_role(&self, role: &str, service: &str) -> Result<(), Error> {
+        let mut facts = Facts::default();
+        facts.add("iam:passedtoservice", service);
+        if let Some((owner, key)) = role_named(role) {
+            let record = self
+                .platform
+                .mirror()
+                .get::<IamEntity>(&owner, &key.document());
+            let tags = record.map(|record| record.entity.tags.clone());
+            facts.add_resource_tags("iam", &tags.unwrap_or_default());
+        }
+        self.permissions.ask(&Question {
+            context: &facts.context(),
             ..Question::new("iam:PassRole", role)
         })
-        .await
     }
 }
 

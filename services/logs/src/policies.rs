@@ -150,13 +150,14 @@ mod tests {
         };
         assert!(put("a", "no JSON").is_err());
         put("a", r#"{"Statement":[]}"#).unwrap();
-        put("a", r#"{"Statement":[{}]}"#).unwrap();
+        assert!(put("a", r#"{"Statement":[{"Effect":"Deny"}]}"#).is_err());
+        put("a", r#"{"Statement":[{"Effect":"Allow"}]}"#).unwrap();
         let listed = run(describe(&cx, DescribeResourcePoliciesRequest::default()));
         let listed = listed.unwrap().resource_policies.unwrap();
         assert_eq!(listed.len(), 1);
         assert_eq!(
             listed[0].policy_document.as_deref(),
-            Some(r#"{"Statement":[{}]}"#)
+            Some(r#"{"Statement":[{"Effect":"Allow"}]}"#)
         );
         let input = DeleteResourcePolicyRequest {
             policy_name: Some("a".to_owned()),

@@ -122,10 +122,13 @@ pub(super) fn resources(
     match text("logStreamName").filter(|_| {
         matches!(
             operation,
-            "DeleteLogStream" | "GetLogEvents" | "PutLogEvents"
+            "CreateLogStream" | "DeleteLogStream" | "GetLogEvents" | "PutLogEvents"
         )
     }) {
         Some(stream) => vec![format!("{group}:log-stream:{stream}")],
+        None if matches!(operation, "DescribeLogStreams" | "FilterLogEvents") => {
+            vec![format!("{group}:log-stream:*")]
+        }
         None => vec![format!("{group}:*")],
     }
 }

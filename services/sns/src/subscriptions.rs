@@ -84,12 +84,12 @@ fn settings(asked: &Attributes, is_fifo: bool) -> Result<Attributes, Error> {
 }
 
 /// Checks that the caller may give a role to this service for a topic.
-async fn check_role(cx: &Context, role: &str, topic_arn: &str) -> Result<(), Error> {
+fn check_role(cx: &Context, role: &str, topic_arn: &str) -> Result<(), Error> {
     if cx.assume_role(role, PRINCIPAL, topic_arn).is_err() {
         let text = format!("{ROLE} Reason: No role with this ARN trusts {PRINCIPAL}");
         return Err(invalid(text));
     }
-    cx.check_pass_role(role, PRINCIPAL).await
+    cx.check_pass_role(role, PRINCIPAL)
 }
 
 pub(crate) async fn subscribe(
@@ -108,7 +108,7 @@ pub(crate) async fn subscribe(
     let home = &arn.home(cx);
     if protocol == "firehose" {
         let role = wanted.get(ROLE).map_or("", String::as_str);
-        check_role(cx, role, &topics::arn_of(home, &arn.name)).await?;
+        check_role(cx, role, &topics::arn_of(home, &arn.name))?;
     }
     Target::new(&endpoint).check_configurer(cx)?;
     let id = id_of(&topic.value, &protocol, &endpoint);
@@ -334,7 +334,7 @@ pub(crate) async fn set_subscription_attributes(
     let value = input.attribute_value.unwrap_or_default();
     let home = &arn.home(cx);
     if attribute == ROLE {
-        check_role(cx, &value, &topics::arn_of(home, &arn.name)).await?;
+        check_role(cx, &value, &topics::arn_of(home, &arn.name))?;
     }
     let change = |found: &mut Found<Subscription>| {
         let is_fifo = found.value.endpoint.ends_with(".fifo");

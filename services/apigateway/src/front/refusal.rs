@@ -3,6 +3,7 @@
 //! <https://docs.aws.amazon.com/apigateway/latest/developerguide/supported-gateway-response-types.html>
 
 use bytes::Bytes;
+use hearth_aws_apis::mapping::EXPANDED_MAX_BYTES;
 use hearth_aws_apis::mapping::{Mapping, Place};
 use http::{HeaderName, HeaderValue, Response, StatusCode};
 use serde_json::{Map, Value, json};
@@ -213,7 +214,9 @@ impl Refusal {
 /// expressions.
 fn substituted(template: &str, context: &Value) -> String {
     let (mut done, mut rest) = (String::new(), template);
-    while let Some(at) = rest.find('$') {
+    while done.len() <= EXPANDED_MAX_BYTES
+        && let Some(at) = rest.find('$')
+    {
         done.push_str(&rest[..at]);
         let name = &rest[at + 1..];
         let is_part = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-');

@@ -9,36 +9,18 @@ use super::reading::is_filled;
 use crate::functions::text;
 use crate::xml;
 
-/// The settings that are read: property, subresource and action.
-const SETTINGS: [(&str, &str, &str); 6] = [
-    (
-        "BucketEncryption",
-        "encryption",
-        "GetEncryptionConfiguration",
-    ),
-    ("CorsConfiguration", "cors", "GetBucketCORS"),
-    (
-        "OwnershipControls",
-        "ownershipControls",
-        "GetBucketOwnershipControls",
-    ),
-    (
-        "PublicAccessBlockConfiguration",
-        "publicAccessBlock",
-        "GetBucketPublicAccessBlock",
-    ),
-    ("Tags", "tagging", "GetBucketTagging"),
-    (
-        "VersioningConfiguration",
-        "versioning",
-        "GetBucketVersioning",
-    ),
+/// The settings that are read: property and subresource.
+const SETTINGS: [(&str, &str); 6] = [
+    ("BucketEncryption", "encryption"),
+    ("CorsConfiguration", "cors"),
+    ("OwnershipControls", "ownershipControls"),
+    ("PublicAccessBlockConfiguration", "publicAccessBlock"),
+    ("Tags", "tagging"),
+    ("VersioningConfiguration", "versioning"),
 ];
 
 /// Returns the document at a path of S3.
-async fn get(cx: &Context, path: &str, action: &str, bucket: &str) -> Result<String, Failure> {
-    let arn = format!("arn:aws:s3:::{bucket}");
-    cx.permissions.check(&format!("s3:{action}"), &arn)?;
+async fn get(cx: &Context, path: &str) -> Result<String, Failure> {
     let request = Request::get(path).body(Bytes::new());
     let request =
         request.map_err(|error| Failure::new("InvalidBucketName", error.to_string(), 400))?;
@@ -70,10 +52,10 @@ pub(super) fn attributes(region: &str, name: &str) -> Value {
 /// Adds the settings of a bucket to its name.
 pub(super) async fn read(cx: &Context, properties: &mut Map<String, Value>) -> Result<(), Failure> {
     let name = properties.get("BucketName").map(text).unwrap_or_default();
-    get(cx, &format!("/{name}?location"), "GetBucketLocation", &name).await?;
-    for (property, subresource, action) in SETTINGS {
+    get(cx, &format!("/{name}?location")).await?;
+    for (property, subresource) in SETTINGS {
         let path = format!("/{name}?{subresource}");
-        let document = match get(cx, &path, action, &name).await {
+        let document = match get(cx, &path).await {
             Ok(document) => document,
             Err(failure) if failure.is_missing() => continue,
             Err(failure) => return Err(failure),
@@ -96,7 +78,7 @@ pub(super) async fn read(cx: &Context, properties: &mut Map<String, Value>) -> R
 
 /// Lists the buckets of the account.
 pub(super) async fn list(cx: &Context) -> Result<Vec<Map<String, Value>>, Failure> {
-    let document = get(cx, "/", "ListAllMyBuckets", "*").await?;
+    let document = get(cx, "/").await?;
     let names = document.split("<Name>").skip(1);
     let names = names.filter_map(|rest| Some(rest.split_once("</Name>")?.0));
     Ok(names

@@ -11,69 +11,46 @@ use crate::documents::Physical;
 use crate::functions::text;
 use crate::xml;
 
-/// The settings of a bucket: the property, the subresource, the root of the document, and the action
-/// for policies.
-const SETTINGS: [(&str, &str, &str, &str); 11] = [
+/// The settings of a bucket: the property, the subresource, and the root of the document.
+const SETTINGS: [(&str, &str, &str); 11] = [
     (
         "VersioningConfiguration",
         "versioning",
         "VersioningConfiguration",
-        "PutBucketVersioning",
     ),
     (
         "OwnershipControls",
         "ownershipControls",
         "OwnershipControls",
-        "PutBucketOwnershipControls",
     ),
     (
         "PublicAccessBlockConfiguration",
         "publicAccessBlock",
         "PublicAccessBlockConfiguration",
-        "PutBucketPublicAccessBlock",
     ),
     (
         "BucketEncryption",
         "encryption",
         "ServerSideEncryptionConfiguration",
-        "PutEncryptionConfiguration",
     ),
-    (
-        "CorsConfiguration",
-        "cors",
-        "CORSConfiguration",
-        "PutBucketCORS",
-    ),
+    ("CorsConfiguration", "cors", "CORSConfiguration"),
     (
         "LifecycleConfiguration",
         "lifecycle",
         "LifecycleConfiguration",
-        "PutLifecycleConfiguration",
     ),
-    (
-        "LoggingConfiguration",
-        "logging",
-        "BucketLoggingStatus",
-        "PutBucketLogging",
-    ),
-    (
-        "WebsiteConfiguration",
-        "website",
-        "WebsiteConfiguration",
-        "PutBucketWebsite",
-    ),
+    ("LoggingConfiguration", "logging", "BucketLoggingStatus"),
+    ("WebsiteConfiguration", "website", "WebsiteConfiguration"),
     (
         "AccelerateConfiguration",
         "accelerate",
         "AccelerateConfiguration",
-        "PutAccelerateConfiguration",
     ),
-    ("Tags", "tagging", "Tagging", "PutBucketTagging"),
+    ("Tags", "tagging", "Tagging"),
     (
         "NotificationConfiguration",
         "notification",
         "NotificationConfiguration",
-        "PutBucketNotification",
     ),
 ];
 pub(super) const TYPES: &[Type] = &[
@@ -91,13 +68,7 @@ pub(super) const TYPES: &[Type] = &[
         update: |job| Box::pin(bucket(job)),
         delete: |job| {
             Box::pin(async move {
-                let deleted = s3(
-                    job,
-                    "DeleteBucket",
-                    (Method::DELETE, job.id(), ""),
-                    Bytes::new(),
-                )
-                .await;
+                let deleted = s3(job, (Method::DELETE, job.id(), ""), Bytes::new()).await;
                 deleted.or_else(|failure| {
                     if failure.is_missing() {
                         Ok(())
@@ -117,13 +88,7 @@ pub(super) const TYPES: &[Type] = &[
         delete: |job| {
             Box::pin(async move {
                 let bucket = text(&job.handle("Bucket"));
-                let deleted = s3(
-                    job,
-                    "DeleteBucketPolicy",
-                    (Method::DELETE, &bucket, "policy"),
-                    Bytes::new(),
-                )
-                .await;
+                let deleted = s3(job, (Method::DELETE, &bucket, "policy"), Bytes::new()).await;
                 deleted.or_else(|failure| {
                     if failure.is_missing() {
                         Ok(())
@@ -139,13 +104,9 @@ pub(super) const TYPES: &[Type] = &[
 /// Sends a request about a bucket: method, bucket and subresource.
 async fn s3(
     job: &Job<'_>,
-    action: &str,
     (method, bucket, subresource): (Method, &str, &str),
     body: Bytes,
 ) -> Result<(), Failure> {
-    job.cx
-        .permissions
-        .check(&format!("s3:{action}"), &format!("arn:aws:s3:::{bucket}"))?;
     let query = if subresource.is_empty() {
         String::new()
     } else {
@@ -196,10 +157,10 @@ async fn bucket(job: &Job<'_>) -> Result<Physical, Failure> {
     if job.before.is_none() {
         // An owner may create a bucket twice, and the stack would take one over that it did not make.
         let place = (Method::HEAD, name.as_str(), "");
-        if !job.is_own("BucketName") && s3(job, "ListBucket", place, Bytes::new()).await.is_ok() {
+        if !job.is_own("BucketName") && s3(job, place, Bytes::new()).await.is_ok() {
             return Err(taken("AWS::S3::Bucket", &name));
         }
-        let made = s3(job, "CreateBucket", (Method::PUT, &name, ""), Bytes::new()).await;
+        let made = s3(job, (Method::PUT, &name, ""), Bytes::new()).await;
         match made {
             Err(failure) if failure.is_taken() && job.is_own("BucketName") => {}
             made => made?,
@@ -213,7 +174,7 @@ async fn bucket(job: &Job<'_>) -> Result<Physical, Failure> {
 
 /// Sets the settings of a bucket that changed.
 async fn settings(job: &Job<'_>, name: &str) -> Result<(), Failure> {
-    for (property, subresource, root, action) in SETTINGS {
+    for (property, subresource, root) in SETTINGS {
         let value = match property {
             "Tags" => Some(job.tag_list())
                 .filter(|tags| tags.as_array().is_some_and(|tags| !tags.is_empty())),
@@ -234,24 +195,12 @@ async fn settings(job: &Job<'_>, name: &str) -> Result<(), Failure> {
                 "ownershipControls",
             ];
             if job.before.is_some() && deletes.contains(&subresource) {
-                s3(
-                    job,
-                    action,
-                    (Method::DELETE, name, subresource),
-                    Bytes::new(),
-                )
-                .await?;
+                s3(job, (Method::DELETE, name, subresource), Bytes::new()).await?;
             }
             continue;
         };
         let document = xml::bucket_setting(property, root, &value);
-        s3(
-            job,
-            action,
-            (Method::PUT, name, subresource),
-            document.into(),
-        )
-        .await?;
+        s3(job, (Method::PUT, name, subresource), document.into()).await?;
     }
     Ok(())
 }
@@ -259,13 +208,7 @@ async fn settings(job: &Job<'_>, name: &str) -> Result<(), Failure> {
 async fn bucket_policy(job: &Job<'_>) -> Result<Physical, Failure> {
     let bucket = job.text("Bucket").unwrap_or_default();
     let policy = job.property("PolicyDocument").map(text).unwrap_or_default();
-    s3(
-        job,
-        "PutBucketPolicy",
-        (Method::PUT, &bucket, "policy"),
-        policy.into(),
-    )
-    .await?;
+    s3(job, (Method::PUT, &bucket, "policy"), policy.into()).await?;
     Ok(physical(
         bucket.as_str(),
         Value::Null,
