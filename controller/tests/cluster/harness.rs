@@ -196,6 +196,11 @@ impl Cluster {
         self.nodes.insert(id, node);
     }
 
+    /// Deletes the groups of the message log from the disk of a stopped controller.
+    pub(crate) fn delete_groups(&self, id: u64) {
+        std::fs::remove_dir_all(self.dirs[&id].path().join("data/messages")).unwrap();
+    }
+
     /// Stops a controller and starts it with a wrong wall clock.
     pub(crate) async fn restart_off(&mut self, id: u64, by_ms: i64) {
         self.stop(id).await;

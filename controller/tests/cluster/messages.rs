@@ -197,8 +197,15 @@ async fn a_settled_message_is_known_and_its_lease_is_over() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn groups_are_formed_without_the_first_controller() {
     let mut cluster = Cluster::start(3).await;
-    // The controller ends before the first check of the groups.
     cluster.kill(1);
+    // The first controller may have begun to form the groups. The others start without any part of them.
+    for id in [2, 3] {
+        cluster.stop(id).await;
+        cluster.delete_groups(id);
+    }
+    for id in [2, 3] {
+        cluster.start_node(id, true).await;
+    }
     append(&cluster, 2, "r", "payload").await;
     assert!(find(&cluster, 3, "r").await.is_some());
 }
