@@ -29,7 +29,8 @@ pub(crate) struct ServiceRate<const WINDOW_MS: u64 = 500> {
 impl<const WINDOW_MS: u64> ServiceRate<WINDOW_MS> {
     fn rotate(&mut self, now: MonotonicMs) {
         let window = now.0 / WINDOW_MS;
-        if window != self.window {
+        // Callers read the clock before they take the queue's lock, so an earlier time may come later.
+        if window > self.window {
             if self.current > 0 {
                 self.before_pause = (self.current.max(self.previous), self.window);
             }
@@ -112,6 +113,14 @@ mod tests {
     use proptest::prelude::*;
 
     const WINDOW_MS: u64 = 500;
+
+    #[test]
+    fn an_earlier_time_does_not_reset_the_rate() {
+        let mut rate = <ServiceRate>::default();
+        rate.on_served(MonotonicMs(2 * WINDOW_MS));
+        let earlier = MonotonicMs(2 * WINDOW_MS - 1);
+        assert_eq!(rate.expected_per_second(earlier, 0), 2);
+    }
 
     #[test]
     fn the_number_of_waiting_requests_follows_the_measured_speed() {
