@@ -17,7 +17,7 @@ use hearth_node::credentials::Vault;
 use hearth_node::random::SharedRandom;
 
 use self::cipher::{Cipher, DATA_KEY_BYTES};
-use self::storage::Encrypted;
+use self::storage::EncryptionLayer;
 use crate::options::Options;
 use crate::raft::storage::{Files, Storage};
 
@@ -87,7 +87,7 @@ pub(crate) fn wrap(
         }
         saved => saved?,
     }
-    Ok(Arc::new(Encrypted::new(storage, cipher)))
+    Ok(Arc::new(EncryptionLayer::new(storage, cipher)))
 }
 
 /// Replaces the key file atomically and durably.

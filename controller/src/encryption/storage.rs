@@ -15,24 +15,24 @@ const FILE_CONTEXT: &[u8] = b"file";
 
 /// A [`Storage`], a [`LogEngine`] or [`Files`] with encryption.
 #[derive(Debug)]
-pub(super) struct Encrypted<T: ?Sized> {
+pub(super) struct EncryptionLayer<T: ?Sized> {
     inner: Arc<T>,
     cipher: Arc<Cipher>,
 }
 
-impl Encrypted<dyn Storage> {
+impl EncryptionLayer<dyn Storage> {
     pub(super) fn new(inner: Arc<dyn Storage>, cipher: Cipher) -> Self {
         let cipher = Arc::new(cipher);
         Self { inner, cipher }
     }
 
-    pub(super) fn wrap<T: ?Sized>(&self, inner: Arc<T>) -> Arc<Encrypted<T>> {
+    pub(super) fn wrap<T: ?Sized>(&self, inner: Arc<T>) -> Arc<EncryptionLayer<T>> {
         let cipher = Arc::clone(&self.cipher);
-        Arc::new(Encrypted { inner, cipher })
+        Arc::new(EncryptionLayer { inner, cipher })
     }
 }
 
-impl Storage for Encrypted<dyn Storage> {
+impl Storage for EncryptionLayer<dyn Storage> {
     fn open_log(&self, dir: &Path) -> io::Result<Arc<dyn LogEngine>> {
         let log = self.wrap::<dyn LogEngine>(self.inner.open_log(dir)?);
         Ok(log)
@@ -52,7 +52,7 @@ impl Storage for Encrypted<dyn Storage> {
     }
 }
 
-impl LogEngine for Encrypted<dyn LogEngine> {
+impl LogEngine for EncryptionLayer<dyn LogEngine> {
     fn mark(&self, key: &[u8]) -> io::Result<Option<Vec<u8>>> {
         self.inner.mark(key)
     }
@@ -82,7 +82,7 @@ impl LogEngine for Encrypted<dyn LogEngine> {
     }
 }
 
-impl Files for Encrypted<dyn Files> {
+impl Files for EncryptionLayer<dyn Files> {
     fn make_dir(&self, dir: &Path) -> io::Result<()> {
         self.inner.make_dir(dir)
     }

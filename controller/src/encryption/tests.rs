@@ -33,7 +33,7 @@ fn a_log_has_old_plain_values_beside_encrypted_ones_that_are_bound_to_their_keys
     let plain = MachineStorage.open_log(dir.path()).unwrap();
     plain.write(vec![([1; 10], Some(b"old".to_vec()))]).unwrap();
     let cipher = Cipher::new(&[7; DATA_KEY_BYTES], SystemRandom::shared()).unwrap();
-    let storage = Encrypted::new(Arc::new(MachineStorage), cipher);
+    let storage = EncryptionLayer::new(Arc::new(MachineStorage), cipher);
     let log = storage.wrap::<dyn LogEngine>(Arc::clone(&plain));
     log.write(vec![([2; 10], Some(b"hush".to_vec()))]).unwrap();
     assert_eq!(values(&*log).unwrap(), [&b"old"[..], b"hush"]);

@@ -103,7 +103,7 @@ fn encode(text: &str) -> String {
     encoded
 }
 
-/// Sends an event to an API destination, and returns the answer. The context is that of the role.
+/// Sends an event to an API destination, and returns the response. The context is that of the role.
 ///
 /// # Errors
 /// The role may not use the destination, there is none, or it does not take the event.

@@ -103,7 +103,7 @@ impl Context {
     /// with the caller's permissions. AWS calls this a forward access session.
     #[must_use]
     pub fn via(&self, service: &str) -> Self {
-        let forwarded = Forwarded {
+        let forwarded = ForwardAccessSession {
             caller: self.permissions.clone(),
             principal: format!("{service}.amazonaws.com"),
             endpoint: format!("{service}.{}.amazonaws.com", self.region),
@@ -169,13 +169,13 @@ impl Judge for ServiceLinked {
 }
 
 /// The permissions of a caller whose request a service forwards.
-struct Forwarded {
+struct ForwardAccessSession {
     caller: Permissions,
     principal: String,
     endpoint: String,
 }
 
-impl Forwarded {
+impl ForwardAccessSession {
     /// Adds this service to the chain. Later services of the chain have added their keys already.
     fn evaluate<T>(&self, question: &Question<'_>, ask: impl FnOnce(&Question<'_>) -> T) -> T {
         let mut context = question.context.to_vec();
@@ -194,7 +194,7 @@ impl Forwarded {
     }
 }
 
-impl Judge for Forwarded {
+impl Judge for ForwardAccessSession {
     fn check(&self, question: &Question<'_>) -> Result<(), Error> {
         self.evaluate(question, |full| self.caller.ask(full))
     }
