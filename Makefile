@@ -29,7 +29,7 @@ SEEDS ?= 20
 FROM ?= 1
 JOBS ?= $(shell nproc)
 
-.PHONY: help demo test test-rust test-v2 test-e2e test-runtimes test-packs test-extremes test-brokers test-faults test-upgrade test-k8s test-sdks test-apps test-sim sim sim-one sim-same sim-mutants sim-build check fix bench bench-cold bench-control bench-overload bench-functions bench-events bench-apis bench-metering bench-metrics bench-rules bench-sqs bench-latency bench-deployments bench-idle-apis bench-vpc bench-report bench-compare old chaos soak-events fuzz fuzz-parsers setup lints runtimes
+.PHONY: help demo test test-rust test-v2 test-e2e test-runtimes test-packs test-extremes test-brokers test-faults test-upgrade test-k8s test-sdks test-apps test-sim sim sim-one sim-same sim-mutants sim-build check fix bench bench-cold bench-control bench-overload bench-functions bench-events bench-apis bench-metering bench-metrics bench-rules bench-sqs bench-latency bench-deployments bench-idle-apis bench-vpc bench-authorization bench-report bench-compare old chaos soak-events fuzz fuzz-parsers setup lints runtimes
 
 help:
 	@echo "make demo    build, start a 3/2/2 cluster, deploy and invoke a function with boto3 and the AWS CLI, kill all of it"
@@ -59,6 +59,7 @@ help:
 	@echo "make bench-latency   from an event to its function; make bench-deployments   stacks and new code; make bench-idle-apis (SHAPE=\"3 2 2\")"
 	@echo "make bench-metering   the cost of usage, metrics and logs; make bench-metrics   queries about a day of 1,000 functions"
 	@echo "make bench-vpc   cold starts in a private network, beside those in the network of the worker"
+	@echo "make bench-authorization   the CPU time of invocations by users and roles, beside those by the root"
 	@echo "make bench-compare BASE=commit   the warm path of that commit and of this tree, by turns (two release builds; root)"
 	@echo "make bench-report [BASE=commit] [PEERS=\"NAME=URL ...\"]   the same beside other servers; writes docs/benchmarks.md"
 
@@ -259,6 +260,12 @@ bench-overload bench-functions bench-events bench-apis bench-metering bench-rule
 bench-latency bench-deployments bench-idle-apis bench-metrics bench-vpc: PROFILE = release
 bench-latency bench-deployments bench-idle-apis bench-metrics bench-vpc: runtimes
 	HEARTH_PROFILE=$(PROFILE) .venv/bin/python tests/bench/$(subst -,_,$(@:bench-%=%)).py $(SHAPE)
+
+bench-authorization: PROFILE = release
+bench-authorization: runtimes
+	scripts/setup wrk
+	scripts/build-examples
+	HEARTH_PROFILE=$(PROFILE) .venv/bin/python tests/bench/authorization.py
 
 # The load generators and the other servers come from their own makers, at these versions.
 PEERS_RUN = .venv/bin/python tests/bench/peers/run.py $(PEERS:%=--url %)

@@ -11,6 +11,7 @@ use hearth_node::shutdown::Shutdown;
 use hearth_routing::{Budget, Controllers, Drain, Functions};
 
 use crate::auth::Authenticator;
+use crate::http::authorization_cache::AuthorizationCache;
 use crate::http::metrics::Metrics;
 use crate::iam::Iam;
 use crate::options::Options;
@@ -63,6 +64,7 @@ pub(crate) struct Admission {
     pub(crate) code_memory: Arc<Budget>,
     /// The part of `body_memory` that all unauthenticated clients share.
     pub(crate) unauthenticated: Arc<Budget>,
+    pub(crate) authorizations: AuthorizationCache,
 }
 
 impl Admission {
@@ -75,6 +77,7 @@ impl Admission {
             code_memory: Budget::new(options.max_body_memory.as_usize()),
             unauthenticated: body_memory.part(),
             body_memory,
+            authorizations: AuthorizationCache::default(),
         }
     }
 }

@@ -30,6 +30,24 @@ def test_the_tags_of_a_function_decide_about_its_invocations(cluster, client, na
     until(lambda: not is_denied(user.lambda_.invoke, FunctionName=name), "the new tag")
 
 
+def test_a_revoked_permission_stops_the_next_invocation(cluster, client, root, name):
+    """Allowed invocations are cached. Each revocation follows one at once, so most fall into the same second."""
+    arn = create(client, name, HANDLER)["FunctionArn"]
+    statements = [allow("lambda:InvokeFunction", arn), deny(**equals("aws:ResourceTag/locked", "yes"))]
+    user, other = create_user(cluster, *statements), create_user(cluster)
+    put = lambda *statements: root("iam").put_user_policy(UserName=user.arn.split("/")[-1], PolicyName="own", PolicyDocument=policy(*statements))
+    changes = [
+        (lambda: put(deny()), lambda: put(*statements)),
+        (lambda: client.tag_resource(Resource=arn, Tags={"locked": "yes"}), lambda: client.untag_resource(Resource=arn, TagKeys=["locked"])),
+    ]
+    for revoke, restore in 3 * changes:
+        until(lambda: not is_denied(user.lambda_.invoke, FunctionName=name), "the permission")
+        assert is_denied(other.lambda_.invoke, FunctionName=name)
+        assert is_denied(user.lambda_.invoke, FunctionName=name, Qualifier="$LATEST")
+        revoke()
+        assert is_denied(user.lambda_.invoke, FunctionName=name)
+        restore()
+
 def test_keys_of_the_request_decide(cluster, client, root, name):
     create(client, name, HANDLER)
     topic = root("sns").create_topic(Name=name)["TopicArn"]

@@ -9,16 +9,18 @@ use bytes::Bytes;
 use hearth_aws_protocol::ApiError;
 use hearth_aws_protocol::model::Input;
 use hearth_aws_protocol::wire::Route;
-use hearth_core::name::FunctionName;
+use hearth_core::name::{FunctionName, FunctionRef, Scope};
 use hearth_kit::Asked;
 use hearth_lambda::durable;
 use hearth_lambda::invoke::{Invocation, Trace, accept, prepare};
 use hearth_lambda::{InvocationRequest, MODEL};
-use hearth_routing::InvokeOutcome;
+use hearth_routing::{FunctionKey, InvokeOutcome};
 use http::header::{CONTENT_TYPE, HeaderName, HeaderValue};
 use http::request::Parts;
 use http::{HeaderMap, Response, StatusCode};
+use serde_json::Value;
 
+use super::authorization_cache::{CacheKey, PolicyVersion};
 use super::trace::{TRACE_ID, TRACEPARENT};
 use crate::app::App;
 use crate::platform::{self, Calling};
@@ -61,13 +63,53 @@ impl Call {
 
     /// Checks that a user or the session of a role may invoke the function.
     pub(super) async fn authorize(&self, app: &Arc<App>) -> Result<(), ApiError> {
-        let lambda = app.services.named("lambda");
-        let Some(lambda) = lambda.filter(|_| !self.caller.is_root()) else {
+        if self.caller.is_root() {
             return Ok(());
-        };
+        }
+        let (cache, catalog) = (&app.admission.authorizations, &app.functions.catalog);
+        let key = self.cache_key(app);
+        if key.is_some_and(|key| cache.allows(key, |function| catalog.find(function))) {
+            return Ok(());
+        }
         let members = MODEL.members(&self.route, &self.parts, &self.body)?;
+        let scope = Scope {
+            region: catalog.region.clone(),
+            account: self.caller.account.clone(),
+        };
+        let name = members.named.get("FunctionName").and_then(Value::as_str);
+        let function = name.and_then(|name| FunctionRef::resolve(name, None, &scope).ok());
+        let function = function.map(|function| FunctionKey::new(&function.account, &function.name));
+        let record = function
+            .as_ref()
+            .and_then(|function| catalog.find(function));
         let cx = platform::context(app, &self.caller, Asked::default());
-        lambda.authorize(&cx, self.route.operation, &members).await
+        let lambda = app.services.named("lambda");
+        let lambda = lambda.ok_or_else(|| ApiError::internal_failure("Lambda is not loaded."))?;
+        lambda
+            .authorize(&cx, self.route.operation, &members)
+            .await?;
+        if let (Some(key), Some(function), Some(record)) = (key, function, record) {
+            cache.insert(key, function, &record);
+        }
+        Ok(())
+    }
+
+    /// Returns the key for the decision, or `None` if headers have members that policies could test.
+    fn cache_key(&self, app: &App) -> Option<CacheKey<'_>> {
+        if UNUSUAL
+            .iter()
+            .any(|name| self.parts.headers.contains_key(name))
+        {
+            return None;
+        }
+        Some(CacheKey {
+            caller: &self.caller,
+            url: self.parts.uri.path_and_query()?.as_str(),
+            version: PolicyVersion {
+                mirror: app.services.mirror.version(),
+                unix_s: app.unix_ms() / 1_000,
+            },
+        })
     }
 }
 

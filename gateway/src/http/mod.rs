@@ -6,6 +6,7 @@
 //! - `outside` passes requests on to servers outside, and `fronts` serves the addresses of services.
 //! - `domains` decides which requests a custom domain receives.
 //! - `sockets` has the WebSockets at these addresses.
+//! - `authorization_cache` has the invocations that policies have allowed.
 //! - `body` reads bodies within their limits.
 //! - `cors` allows calls from web pages.
 //! - `header_timeout` cuts off slow clients.
@@ -14,6 +15,7 @@
 //! - `counted` records a request in the metrics and in the audit log (`audit`).
 
 pub(crate) mod audit;
+pub(crate) mod authorization_cache;
 mod body;
 mod cors;
 pub(crate) mod counted;

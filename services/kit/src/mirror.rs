@@ -108,6 +108,8 @@ struct State {
     snapshot: u64,
     is_partial: bool,
     is_complete: bool,
+    /// The number of changes so far.
+    version: u64,
 }
 
 /// The mirror of watched documents.
@@ -168,7 +170,13 @@ impl Mirror {
         let _lock = self.writer.lock().unwrap_or_else(PoisonError::into_inner);
         let mut next = State::clone(&self.state.load());
         change(&mut next);
+        next.version += 1;
         self.state.store(Arc::new(next));
+    }
+
+    /// Returns a number that increases with each change of any document.
+    pub fn version(&self) -> u64 {
+        self.state().version
     }
 
     /// Whether a complete snapshot has arrived. Until then a document that is missing may exist.
