@@ -39,9 +39,19 @@ impl<'a> Arn<'a> {
         Self::parse(text).unwrap_or_default()
     }
 
+    /// Splits the ARN of a resource of one service. Returns `None` for other texts.
+    pub fn parse_for(service: &str, text: &'a str) -> Option<Self> {
+        Self::parse(text).filter(|arn| arn.service == service)
+    }
+
     /// Returns the owner, if the ARN has a valid account id.
     pub fn owner(&self) -> Option<AccountId> {
         self.account.parse().ok()
+    }
+
+    /// Returns the id of a resource of the form `TYPE:ID`, such as `f:1` of `function:f:1`.
+    pub fn id(&self, kind: &str) -> Option<&'a str> {
+        self.resource.strip_prefix(kind)?.strip_prefix(':')
     }
 
     /// Returns the resource's type and id. The type is empty for resources such as queues.

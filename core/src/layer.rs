@@ -8,6 +8,7 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
+use crate::Arn;
 use crate::error::{Error, ErrorCode, Result};
 use crate::function::CodeRef;
 use crate::ids::{AccountId, IdError, UnixMs};
@@ -78,14 +79,12 @@ pub struct LayerArn {
 impl FromStr for LayerArn {
     type Err = IdError;
     fn from_str(s: &str) -> std::result::Result<Self, IdError> {
-        let parts: Vec<&str> = s.split(':').collect();
-        let (region, account, name, version) = match parts[..] {
-            ["arn", _, "lambda", region, account, "layer", name] => (region, account, name, None),
-            ["arn", _, "lambda", region, account, "layer", name, version] => {
-                (region, account, name, Some(version))
-            }
-            _ => return Err(IdError::layer_arn(s)),
-        };
+        let arn = Arn::parse_for("lambda", s).unwrap_or_default();
+        let (region, account) = (arn.region, arn.account);
+        let id = arn.id("layer").ok_or_else(|| IdError::layer_arn(s))?;
+        let (name, version) = id
+            .split_once(':')
+            .map_or((id, None), |(name, version)| (name, Some(version)));
         let version = version.map(str::parse).transpose();
         Ok(Self {
             region: region.to_owned(),

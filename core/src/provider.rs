@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
+use crate::Arn;
 use crate::error::{Error, ErrorCode, Result};
 use crate::ids::{AccountId, UnixMs};
 use crate::mapping::Members;
@@ -279,10 +280,10 @@ pub fn provider_arn(region: &str, account: &AccountId, name: &str) -> String {
 /// Returns the name of the provider that a function names by its ARN. Refuses providers of another
 /// account or region.
 pub fn own_provider<'a>(region: &str, account: &AccountId, arn: &'a str) -> Result<&'a str> {
-    let parts: Vec<&str> = arn.split(':').collect();
-    match parts[..] {
-        ["arn", _, "lambda", of, owner, "capacity-provider", name] if of == region => {
-            if owner == account.as_str() {
+    let arn = Arn::parse_for("lambda", arn).unwrap_or_default();
+    match arn.id("capacity-provider") {
+        Some(name) if arn.region == region && !name.contains(':') => {
+            if arn.account == account.as_str() {
                 return Ok(name);
             }
             Err(Error::new(

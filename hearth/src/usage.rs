@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use hearth_aws_protocol::sigv4::{self, SecretKey, Signer};
+use hearth_core::Arn;
 use hearth_core::usage::{DAY_S, decimal, month_of};
 use hearth_node::Seams;
 use http::Request;
@@ -199,10 +200,9 @@ impl Bill {
 
 /// Returns the account of an ARN, and the rest with the service: `lambda:function:f`.
 fn named(arn: &str) -> (&str, String) {
-    let parts: Vec<&str> = arn.splitn(6, ':').collect();
-    match parts.as_slice() {
-        [_, _, service, _, account, rest] => (*account, format!("{service}:{rest}")),
-        _ => ("", arn.to_owned()),
+    match Arn::parse(arn) {
+        Some(arn) => (arn.account, format!("{}:{}", arn.service, arn.resource)),
+        None => ("", arn.to_owned()),
     }
 }
 

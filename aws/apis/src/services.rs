@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use hearth_aws_protocol::protocol::query::Form;
 use hearth_aws_protocol::proxy::request::percent_decoded;
+use hearth_core::Arn;
 use hearth_kit::{Context, Failure};
 use http::Request;
 use http::header::CONTENT_TYPE;
@@ -29,10 +30,8 @@ const PATH: &AsciiSet = &QUERY.remove(b'/').remove(b'%');
 /// address names no service.
 pub async fn ask(cx: &Context, sent: &Sent) -> Option<Received> {
     // "arn:aws:apigateway:{region}:{subdomain.service|service}:path|action/{service_api}".
-    let rest = sent.uri.splitn(6, ':').skip(4).collect::<Vec<_>>();
-    let [service, address] = *rest else {
-        return None;
-    };
+    let arn = Arn::parse(&sent.uri)?;
+    let (service, address) = (arn.account, arn.resource);
     let answered = match (service, address.split_once('/')?) {
         ("s3", ("path", path)) => object(cx, path, sent).await,
         (_, address) => operation(cx, service, address, sent).await,

@@ -72,10 +72,10 @@ impl EventInvokeConfig {
 /// Checks that results may be sent to an ARN. Returns `None` for a kind that accepts none.
 /// Otherwise returns the name of the function, if the ARN is one of a function.
 fn check_destination(arn: &str) -> Option<Option<&str>> {
-    let parts: Vec<&str> = arn.splitn(7, ':').collect();
-    match parts[..] {
-        ["arn", _, "lambda", _, _, "function", function] => Some(function.split(':').next()),
-        ["arn", _, "sqs" | "sns" | "events" | "s3", ..] => Some(None),
+    let arn = Arn::parse(arn)?;
+    match arn.service {
+        "lambda" => Some(arn.id("function")?.split(':').next()),
+        "sqs" | "sns" | "events" | "s3" => Some(None),
         _ => None,
     }
 }

@@ -1,6 +1,7 @@
 //! The ARNs and ids of IAM's entities.
 
 use super::IamKey;
+use crate::Arn;
 use crate::error::{Error, ErrorCode, Result};
 use crate::ids::AccountId;
 
@@ -53,11 +54,15 @@ pub fn role_named(arn: &str) -> Option<(AccountId, IamKey)> {
 
 /// Checks that a text is the ARN of a policy.
 pub fn check_arn_of_policy(arn: &str) -> Result<()> {
-    let parts: Vec<&str> = arn.splitn(6, ':').collect();
-    match parts[..] {
-        ["arn", "aws", "iam", "", owner, path]
-            if path.starts_with("policy/")
-                && (owner == "aws" || owner.parse::<AccountId>().is_ok()) =>
+    match Arn::parse_for("iam", arn) {
+        Some(Arn {
+            partition: "aws",
+            region: "",
+            account: owner,
+            resource: path,
+            ..
+        }) if path.starts_with("policy/")
+            && (owner == "aws" || owner.parse::<AccountId>().is_ok()) =>
         {
             Ok(())
         }

@@ -5,6 +5,7 @@ use std::str::FromStr;
 
 use super::name::{GroupName, StreamName};
 use super::violation::Violation;
+use crate::Arn;
 use crate::error::{Error, ErrorCode};
 use crate::ids::AccountId;
 
@@ -107,14 +108,11 @@ impl FromStr for LogArn {
     type Err = GroupError;
     fn from_str(text: &str) -> Result<Self, GroupError> {
         let none = || GroupError::Arn(text.to_owned());
-        let rest = text.strip_prefix("arn:aws:logs:").ok_or_else(none)?;
-        let mut parts = rest.splitn(4, ':');
-        let (region, account) = (parts.next(), parts.next());
-        let (Some("log-group"), Some(path)) = (parts.next(), parts.next()) else {
-            return Err(none());
-        };
-        let region = region.filter(|region| !region.is_empty());
-        let account = account.and_then(|account| account.parse().ok());
+        let arn = Arn::parse_for("logs", text).filter(|arn| arn.partition == "aws");
+        let arn = arn.ok_or_else(none)?;
+        let path = arn.id("log-group").ok_or_else(none)?;
+        let region = Some(arn.region).filter(|region| !region.is_empty());
+        let account = arn.owner();
         let (name, stream) = match path.split_once(':') {
             None | Some((_, "*")) => (path.strip_suffix(":*").unwrap_or(path), None),
             Some((name, stream)) => {

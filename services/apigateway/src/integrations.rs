@@ -1,6 +1,7 @@
 //! Integrations: what answers the requests of a method, and how its answers are mapped.
 
 use hearth_aws_protocol::model::Input;
+use hearth_core::Arn;
 use hearth_kit::{Context, Error, Sent};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
@@ -175,11 +176,9 @@ fn check_arn(kind: &str, uri: &str) -> Result<(), Error> {
     if !uri.starts_with("arn:") {
         return Err(bad("Invalid ARN specified in the request"));
     }
-    let parts: Vec<&str> = uri.splitn(6, ':').collect();
-    let (service, rest) = match *parts {
-        [_, _, "apigateway", _, service, rest] => (service, rest),
-        _ => ("", ""),
-    };
+    // The URI has the integrated service in the place of the account.
+    let arn = Arn::parse_for("apigateway", uri).unwrap_or_default();
+    let (service, rest) = (arn.account, arn.resource);
     if !rest.starts_with("path/") && !rest.starts_with("action/") {
         return Err(bad("AWS ARN for integration must contain path or action"));
     }

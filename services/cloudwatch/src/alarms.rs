@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use hearth_core::Arn;
 use hearth_kit::{Context, Error, Found, New, Sent, too_many_writers};
 use serde_json::{Map, Value, json};
 
@@ -132,7 +133,7 @@ fn check_actions(members: &Map<String, Value>) -> Result<(), Error> {
     for member in ["OKActions", "AlarmActions", "InsufficientDataActions"] {
         let actions = members.get(member).and_then(Value::as_array);
         for action in actions.into_iter().flatten().filter_map(Value::as_str) {
-            if !action.starts_with("arn:") || action.split(':').count() < 6 {
+            if Arn::parse(action).is_none() {
                 return Err(invalid(format!("Invalid arn syntax: {action}")));
             }
         }

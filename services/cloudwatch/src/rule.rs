@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use crate::documents::{ALARM, INSUFFICIENT, OK};
+use hearth_core::Arn;
 
 /// The deepest nesting of a rule. The limit is Hearth's own.
 const DEPTH_MAX: usize = 50;
@@ -144,7 +145,7 @@ impl Parser<'_> {
             }
         };
         let name = match name.starts_with("arn:") {
-            true => name.splitn(7, ':').nth(6)?,
+            true => Arn::parse(name)?.id("alarm")?,
             false => name,
         };
         let name = name.to_owned();

@@ -8,6 +8,7 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use flate2::Compression;
 use flate2::write::GzEncoder;
+use hearth_core::Arn;
 use hearth_core::ids::UnixMs;
 use hearth_core::limits::MESSAGE_CHANGES_MAX;
 use hearth_kit::deliveries::{Attempt, Delivering, Outcome};
@@ -303,7 +304,7 @@ async fn write(
         prefix(&destination.prefix, &destination.error_output_prefix, facts),
         file(&found.name, found.value.version, at, &id)
     );
-    let bucket = destination.bucket.rsplit(':').next().unwrap_or_default();
+    let bucket = Arn::parts(&destination.bucket).resource;
     let path = utf8_percent_encode(&key, PATH);
     let request = Request::put(format!("/{bucket}/{path}")).body(Bytes::from(body));
     let request = request.map_err(|error| error.to_string())?;

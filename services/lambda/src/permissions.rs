@@ -11,6 +11,7 @@ use crate::{
     PutResourcePolicyRequest, PutResourcePolicyResponse, RemovePermissionRequest,
 };
 use hearth_aws_protocol::ApiError;
+use hearth_core::Arn;
 use hearth_core::attached::AttachedChange;
 use hearth_core::function::Function;
 use hearth_core::ids::Version;
@@ -165,11 +166,7 @@ pub(super) async fn delete_document(
 
 /// Returns the function that an ARN names, with its version or alias.
 fn resource(cx: &Context, arn: Option<&str>) -> Result<FunctionRef, ApiError> {
-    if arn.is_some_and(|arn| {
-        arn.split(':')
-            .nth(5)
-            .is_some_and(|kind| kind.starts_with("runtime/"))
-    }) {
+    if arn.is_some_and(|arn| Arn::parts(arn).typed().0 == "runtime") {
         return Err(unsupported("resource policies of runtimes"));
     }
     let function = function_named(cx, arn, None)?;

@@ -2,6 +2,7 @@
 //! mappings, capacity providers and layers. This module has the steps that their handlers share.
 
 use crate::part::lambda;
+use hearth_core::Arn;
 use std::collections::BTreeMap;
 
 use crate::codes;
@@ -135,19 +136,13 @@ pub(super) enum Named {
 
 /// The resource that an ARN of this account names.
 pub(super) fn named(cx: &Context, arn: &str) -> Option<Named> {
-    let parts: Vec<&str> = arn.split(':').collect();
-    let account = cx.account().as_str();
-    match parts[..] {
-        ["arn", _, "lambda", region, owner, kind, id]
-            if region == &*cx.region && owner == account =>
-        {
-            match kind {
-                "code-signing-config" => Some(Named::Signing(id.to_owned())),
-                "event-source-mapping" => Some(Named::Mapping(id.to_owned())),
-                "capacity-provider" => Some(Named::Provider(id.to_owned())),
-                _ => None,
-            }
-        }
+    let arn = Arn::parse_for("lambda", arn)?;
+    let is_own = arn.region == &*cx.region && arn.account == cx.account().as_str();
+    let (kind, id) = arn.resource.split_once(':').filter(|_| is_own)?;
+    match kind {
+        "code-signing-config" => Some(Named::Signing(id.to_owned())),
+        "event-source-mapping" => Some(Named::Mapping(id.to_owned())),
+        "capacity-provider" => Some(Named::Provider(id.to_owned())),
         _ => None,
     }
 }

@@ -4,6 +4,7 @@
 
 use std::sync::Arc;
 
+use hearth_core::Arn;
 use hearth_kit::{Context, Error, Found, Stored, Watched};
 use serde::{Deserialize, Serialize};
 
@@ -167,8 +168,7 @@ impl Rule {
         if target.is_empty() || !is_valid {
             return Err(Refusal::malformed());
         }
-        let parts: Vec<&str> = target.splitn(6, ':').collect();
-        if !matches!(parts[..], ["arn", _, named, _, _, _] if named == service) {
+        if Arn::parse_for(service, target).is_none() {
             let text = "The ARN could not be parsed";
             return Err(Refusal::invalid(text, element, target));
         }

@@ -1,5 +1,6 @@
 //! ARNs of topics and subscriptions.
 
+use hearth_core::Arn;
 use hearth_core::ids::AccountId;
 use hearth_kit::{Context, Error};
 
@@ -14,28 +15,6 @@ pub(crate) struct TopicArn {
     pub(crate) name: String,
 }
 
-/// The parts of an ARN.
-pub(crate) struct Parts<'a> {
-    pub(crate) service: &'a str,
-    pub(crate) region: &'a str,
-    pub(crate) account: &'a str,
-    pub(crate) resource: &'a str,
-}
-
-/// Splits an ARN. The error is the number of its elements.
-pub(crate) fn split(arn: &str) -> Result<Parts<'_>, usize> {
-    let parts: Vec<&str> = arn.splitn(6, ':').collect();
-    match parts[..] {
-        ["arn", _, service, region, account, resource] => Ok(Parts {
-            service,
-            region,
-            account,
-            resource,
-        }),
-        _ => Err(parts.len()),
-    }
-}
-
 /// Reads an ARN of SNS in a member of a request. Returns the owner and the resource.
 fn read<'a>(
     cx: &Context,
@@ -46,7 +25,8 @@ fn read<'a>(
         let text = format!("{member} Reason: no value for required parameter");
         return Err(invalid(text));
     };
-    let parts = split(arn).map_err(|count| {
+    let parts = Arn::parse(arn).ok_or_else(|| {
+        let count = (arn.matches(':').count() + 1).min(6);
         let text = format!("{member} Reason: An ARN must have at least 6 elements, not {count}");
         invalid(text)
     })?;

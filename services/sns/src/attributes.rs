@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
-use crate::arn;
 use crate::documents::Subscription;
 use crate::filters::{self, Filter};
 use crate::retries::Retries;
+use hearth_core::Arn;
 
 /// Attributes by their names.
 pub(crate) type Attributes = BTreeMap<String, String>;
@@ -140,9 +140,7 @@ fn flag(name: &str, value: &str) -> Result<bool, String> {
 fn check_redrive(text: &str, is_fifo: bool) -> Result<(), String> {
     let policy: Value = filters::json(text).map_err(|why| format!("RedrivePolicy: {why}"))?;
     let target = policy["deadLetterTargetArn"].as_str().unwrap_or_default();
-    let queue = arn::split(target)
-        .ok()
-        .filter(|parts| parts.service == "sqs");
+    let queue = Arn::parse_for("sqs", target);
     let queue = queue.ok_or("RedrivePolicy: deadLetterTargetArn is an invalid arn")?;
     if is_fifo && !queue.resource.ends_with(".fifo") {
         return Err(

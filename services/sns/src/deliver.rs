@@ -243,7 +243,7 @@ impl Sending<'_> {
         let own = self.subscription.attributes.get("DeliveryPolicy");
         let own = own.and_then(|text| Retries::of_subscription(text).ok());
         let of_topic = || {
-            let name = arn::split(&self.notice.topic_arn).ok()?.resource;
+            let name = hearth_core::Arn::parse(&self.notice.topic_arn)?.resource;
             let view = self.cx.watched::<Topic>(name)?;
             Retries::of_topic(view.topic.attributes.get("DeliveryPolicy")?).ok()
         };

@@ -1,9 +1,9 @@
 //! The rules for receivers of messages: protocols and their endpoints.
 
+use hearth_core::Arn;
 use hearth_core::ids::AccountId;
 use hearth_kit::Error;
 
-use crate::arn;
 use crate::invalid;
 use crate::model::codes;
 
@@ -41,8 +41,8 @@ pub(crate) fn check(
     subscriber: &AccountId,
 ) -> Result<bool, Error> {
     let owned = |service: &str, text: &str| {
-        let parts = arn::split(endpoint).ok();
-        let parts = parts.filter(|parts| parts.service == service && !parts.resource.is_empty());
+        let parts = Arn::parse_for(service, endpoint);
+        let parts = parts.filter(|parts| !parts.resource.is_empty());
         parts.ok_or_else(|| invalid(text))
     };
     let is_trusted = match protocol {

@@ -2,6 +2,7 @@
 //! certificate that signatures are checked with. A link is a permission by itself.
 
 use bytes::Bytes;
+use hearth_core::Arn;
 use hearth_core::ids::AccountId;
 use hearth_kit::{Answer, Context, Error, Front, Mirror, Served};
 use http::header::{CONTENT_TYPE, HeaderValue};
@@ -11,7 +12,7 @@ use percent_encoding::percent_decode_str;
 
 use crate::documents::Certificate;
 use crate::model::codes;
-use crate::{MODEL, arn, subscriptions};
+use crate::{MODEL, subscriptions};
 
 /// Returns the addresses that the service serves itself.
 pub(crate) fn front() -> Front {
@@ -55,7 +56,7 @@ fn owner(mirror: &Mirror, parts: &Parts) -> Option<AccountId> {
         "Unsubscribe" => parameter(parts, "SubscriptionArn")?,
         _ => return None,
     };
-    arn::split(&named).ok()?.account.parse().ok()
+    Arn::parse(&named)?.owner()
 }
 
 fn serve(cx: &Context, request: Request<Bytes>) -> Served<'_> {

@@ -1,12 +1,13 @@
 //! The metrics of topics in CloudWatch. Source:
 //! <https://docs.aws.amazon.com/sns/latest/dg/sns-monitoring-using-cloudwatch.html>
 
+use hearth_core::Arn;
 use hearth_core::usage::items::{TOPIC_MESSAGES, chunks};
 use hearth_kit::{Context, Counted};
 
 /// Counts values of a topic of the context's account. Each has a name, a unit and a value.
 pub(crate) fn count(home: &Context, topic_arn: &str, values: &[(&str, &str, f64)]) {
-    let name = topic_arn.rsplit(':').next().unwrap_or_default();
+    let name = Arn::parts(topic_arn).resource;
     let counted = Counted {
         namespace: "AWS/SNS",
         dimensions: &[&[("TopicName", name)]],
@@ -16,7 +17,7 @@ pub(crate) fn count(home: &Context, topic_arn: &str, values: &[(&str, &str, f64)
 
 /// Counts a message of some bytes for the bill.
 pub(crate) fn used(home: &Context, topic_arn: &str, bytes: usize) {
-    let name = topic_arn.rsplit(':').next().unwrap_or_default();
+    let name = Arn::parts(topic_arn).resource;
     let topic = format!("sns:{name}");
     home.used(home.account(), TOPIC_MESSAGES, &topic, chunks(bytes));
 }

@@ -1,6 +1,7 @@
 //! Policies of topics, and the check that a caller may use a topic.
 
 use hearth_aws_protocol::model::Operation;
+use hearth_core::Arn;
 use hearth_core::policy::Policy;
 use hearth_kit::{Checked, Context, Error, Found, Identity, KeyUse, Members, Question};
 use serde_json::{Value, json};
@@ -134,7 +135,7 @@ fn is_own(cx: &Context, members: &Members) -> bool {
     let mut arns = ["TopicArn", "TargetArn", "ResourceArn", "SubscriptionArn"]
         .iter()
         .filter_map(|member| members.named.get(*member)?.as_str());
-    arns.all(|arn| arn::split(arn).map_or(true, |parts| parts.account == cx.account().as_str()))
+    arns.all(|arn| Arn::parse(arn).is_none_or(|parts| parts.account == cx.account().as_str()))
 }
 
 /// Returns a topic from the mirror, or from the store if it is new.

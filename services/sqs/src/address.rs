@@ -1,5 +1,6 @@
 //! Names, URLs and ARNs of queues.
 
+use hearth_core::Arn;
 use hearth_core::ids::AccountId;
 use hearth_kit::{Context, Error};
 
@@ -42,14 +43,11 @@ impl Address {
 
     /// Reads the ARN of a queue.
     pub(crate) fn of_arn(arn: &str) -> Option<Self> {
-        let parts: Vec<&str> = arn.split(':').collect();
-        match parts.as_slice() {
-            ["arn", _, "sqs", _, account, name] if is_name(name) => Some(Self {
-                account: account.parse().ok()?,
-                name: (*name).to_owned(),
-            }),
-            _ => None,
-        }
+        let arn = Arn::parse_for("sqs", arn).filter(|arn| is_name(arn.resource))?;
+        Some(Self {
+            account: arn.owner()?,
+            name: arn.resource.to_owned(),
+        })
     }
 
     /// Returns the queue's ARN.

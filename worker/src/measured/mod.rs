@@ -14,6 +14,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use hearth_core::Arn;
 use hearth_core::ids::{AccountId, Version, VersionKey};
 use hearth_core::metrics::{MINUTE_S, Metric, Point, Stats, Table, embedded};
 use hearth_node::blocking;
@@ -211,7 +212,10 @@ impl Counters {
     /// Counts an invocation that has ended.
     pub(crate) fn ended(&self, arn: &str, invoked: Invoked) {
         let at_s = self.all.minute_s();
-        let qualifier = arn.splitn(8, ':').nth(7).unwrap_or_default();
+        let function = Arn::parts(arn).typed().1;
+        let qualifier = function
+            .split_once(':')
+            .map_or("", |(_, qualifier)| qualifier);
         let duration = Stats::of(
             Duration::from_micros(invoked.duration_us).as_secs_f64() * 1_000.0,
             1.0,
