@@ -16,7 +16,6 @@ mod iam;
 
 mod options;
 mod outside;
-mod own;
 mod platform;
 mod services;
 mod session;
@@ -188,7 +187,6 @@ pub async fn start(options: Options, seams: Seams) -> Result<Gateway, StartError
     let address = advertised.unwrap_or_else(|| addr.to_string());
     web::Web::of(&app).set_address(address.clone(), [addr, admin_addr]);
     routing.follow(address, &health, &shutdown);
-    own::connect(&app);
     support::connect(&app);
     services::begin(&app, &shutdown);
     let (limit, grace) = (options.shutdown_timeout.0, options.drain_grace.0);

@@ -28,6 +28,7 @@ use serde_json::{Map, Value};
 
 use crate::app::App;
 use crate::calls;
+use crate::outside::{self, Needed};
 use crate::services::check_started;
 use crate::web::Web;
 use hearth_kit::Caller;
@@ -258,21 +259,16 @@ impl Platform for App {
         }
     }
 
-    fn permissions_of_role(&self, account: &AccountId, role_arn: &str) -> Option<Permissions> {
-        let record = self.iam.role(account, role_arn)?;
-        let app = self.me.upgrade()?;
-        Some(permissions(
-            &app,
-            Caller::service_as(account, &record.entity),
-        ))
-    }
-
-    fn is_trusted(&self, account: &AccountId, role_arn: &str, service: &str) -> bool {
-        let record = self.iam.role(account, role_arn);
-        record.is_some_and(|record| {
-            let trust = record.trust.as_ref();
-            trust.is_some_and(|trust| trust.trusts_service(service, role_arn, None))
-        })
+    async fn authorize_external(
+        &self,
+        cx: &Context,
+        action: &str,
+        arn: &str,
+    ) -> std::result::Result<(), ApiError> {
+        match outside::named(Arn::parts(arn).service) {
+            Some(_) => outside::authorize(self, cx, vec![Needed::of_role(cx, action, arn)?]).await,
+            None => cx.authorize(&Question::new(action, arn)).await,
+        }
     }
 
     fn assume_role(

@@ -322,6 +322,26 @@ mod tests {
     }
 
     #[test]
+    fn typed_requests_have_the_members_of_their_models() {
+        let services = Services::all();
+        // Kinesis is always an external server, so the gateway has no model of it.
+        let samples = hearth_kit::requests::samples().into_iter();
+        for (service, name, input) in samples.filter(|(service, ..)| *service != "kinesis") {
+            let (_, operation) = services.with_operation(service, name).expect(name);
+            let members = operation.input.unwrap().members();
+            for key in input.as_object().unwrap().keys() {
+                assert!(
+                    members.iter().any(|member| member.name == key),
+                    "{name}.{key}"
+                );
+            }
+            for member in members.iter().filter(|member| member.required) {
+                assert!(!input[member.name].is_null(), "{name}.{}", member.name);
+            }
+        }
+    }
+
+    #[test]
     fn a_request_is_for_the_service_of_its_target() {
         let find = |target| found("POST", "/", &[("x-amz-target", target)]).map(|(name, _)| name);
         assert_eq!(find("AmazonSSM.GetParameter"), Some("ssm"));

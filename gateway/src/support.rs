@@ -1,4 +1,4 @@
-//! The services of this gateway for the readers of event sources: pipes, secrets, and the
+//! The services of this gateway for the readers of event sources: pipes, contexts, and the
 //! operator's options for message brokers.
 
 use std::sync::{Arc, Weak};
@@ -7,7 +7,7 @@ use async_trait::async_trait;
 use hearth_core::ids::AccountId;
 use hearth_kit::{Asked, Caller, Context, Failure, Platform as _};
 use hearth_routing::{Brokers, Passed, PipeBatch, SourceSupport};
-use serde_json::{Value, json};
+use serde_json::Value;
 use tracing::warn;
 
 use crate::app::App;
@@ -32,23 +32,12 @@ pub(crate) fn connect(app: &Arc<App>) {
     app.lambda.events.set_support(Arc::new(support));
 }
 
-/// Returns an anonymous context for an account.
-fn owner(app: &Arc<App>, account: &AccountId, trace_id: &str) -> Context {
-    let asked = Asked {
-        id: app.seams.random.uuid(),
-        origin: format!("http://{}", app.address()),
-        trace_id: trace_id.to_owned(),
-    };
-    platform::context(app, &Caller::anonymous(account.clone()), asked)
-}
-
 #[async_trait]
 impl SourceSupport for OfGateway {
     async fn pass(&self, batch: PipeBatch<'_>) -> Passed {
-        let Some(app) = self.app.upgrade() else {
+        let Some(cx) = self.context(batch.account, batch.trace_id) else {
             return Passed::Refused;
         };
-        let cx = owner(&app, batch.account, batch.trace_id);
         match hearth_pipes::pass(&cx, batch.pipe, &batch.event).await {
             Ok(answer) => Passed::Done(answer.into()),
             Err(failure) => {
@@ -81,21 +70,18 @@ impl SourceSupport for OfGateway {
         checked.await.map_err(|failure| failure.message)
     }
 
-    async fn secret(&self, account: &AccountId, role: &str, arn: &str) -> Result<String, String> {
-        let app = self.app.upgrade().ok_or("the gateway ends")?;
-        let identity = app.identity(account, role);
-        let (caller, permissions) =
-            identity.ok_or_else(|| format!("the role {role} does not exist"))?;
-        let cx = Context {
-            caller,
-            permissions,
-            ..owner(&app, account, "")
+    fn context(&self, account: &AccountId, trace_id: &str) -> Option<Context> {
+        let app = self.app.upgrade()?;
+        let asked = Asked {
+            id: app.seams.random.uuid(),
+            origin: format!("http://{}", app.address()),
+            trace_id: trace_id.to_owned(),
         };
-        let input = json!({ "SecretId": arn });
-        let found = cx.call("secretsmanager", "GetSecretValue", input).await;
-        let found = found.map_err(|failure| failure.to_string())?;
-        let text = found.get("SecretString").and_then(Value::as_str);
-        Ok(text.ok_or("it has no text")?.to_owned())
+        Some(platform::context(
+            &app,
+            &Caller::anonymous(account.clone()),
+            asked,
+        ))
     }
 }
 

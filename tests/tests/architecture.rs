@@ -15,7 +15,7 @@ mod architecture {
         ("node", "core"),
         ("registry", "core node"),
         ("aws/protocol", "bounded"),
-        ("aws/client", "core node aws-protocol"),
+        ("aws/client", "core node aws-protocol kit"),
         ("services/kit", "core aws-protocol"),
         ("aws/apis", "core aws-protocol kit"),
         ("logstore", "core node"),

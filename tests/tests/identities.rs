@@ -4,8 +4,8 @@
 mod identities {
     use std::path::Path;
 
-    /// The expressions that give permissions without a check, each with the files that may have it.
-    const PRIVILEGED: [(&str, &[&str]); 5] = [
+    /// The expressions that bypass a check, each with the paths that may have it.
+    const PRIVILEGED: [(&str, &[&str]); 6] = [
         ("Caller::root(", &[]),
         ("Permissions::all(", &[]),
         ("Permissions::decided_by(", &[]),
@@ -18,6 +18,8 @@ mod identities {
                 "services/cloudformation/src/serverless.rs",
             ],
         ),
+        // Services call each other with typed requests.
+        (".call(\"", &["services/cloudformation/src/types/"]),
         // The simulator reads a principal's condition keys, and calls nothing.
         ("platform.identity(", &["services/iam/src/simulate.rs"]),
     ];
@@ -36,7 +38,7 @@ mod identities {
             let code = text.split("#[cfg(test)]\nmod tests {").next().unwrap();
             let code: String = code.split_whitespace().collect();
             for (expression, files) in PRIVILEGED {
-                if code.contains(expression) && !files.contains(&name.as_str()) {
+                if code.contains(expression) && !files.iter().any(|file| name.starts_with(file)) {
                     found.push(format!("{name}: {expression}"));
                 }
             }

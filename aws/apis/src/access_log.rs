@@ -8,8 +8,9 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use hearth_core::ids::AccountId;
+use hearth_kit::requests::{LogEvent, PutLogEvents};
 use hearth_kit::{Context, Error, Failure, Working};
-use serde_json::{Value, json};
+use serde_json::Value;
 use tracing::warn;
 
 use crate::roles::assume_role;
@@ -129,12 +130,15 @@ pub fn work(cx: Context) -> Working {
 }
 
 /// Returns lines in batches of the size that a request may have.
-fn batches(lines: Vec<Line>) -> Vec<Vec<Value>> {
+fn batches(lines: Vec<Line>) -> Vec<Vec<LogEvent>> {
     let (mut all, mut bytes) = (Vec::new(), usize::MAX);
     for (at, text) in lines {
-        let last: Option<&mut Vec<Value>> = all.last_mut();
+        let last: Option<&mut Vec<LogEvent>> = all.last_mut();
         let size = text.len() + LINE_OVERHEAD;
-        let event = json!({ "timestamp": at, "message": text });
+        let event = LogEvent {
+            timestamp: at,
+            message: text,
+        };
         bytes = bytes.saturating_add(size);
         match last.filter(|last| bytes <= BATCH_MAX.0 && last.len() < BATCH_MAX.1) {
             Some(last) => last.push(event),
@@ -151,7 +155,7 @@ fn batches(lines: Vec<Line>) -> Vec<Vec<Value>> {
 async fn put(
     cx: &Context,
     (account, group, stream, role): &Place,
-    lines: &[Value],
+    lines: &[LogEvent],
 ) -> Result<(), Failure> {
     let cx = cx.in_account(account);
     let cx = match role {
@@ -163,18 +167,12 @@ async fn put(
             cx.service_linked(crate::roles::PRINCIPAL, actions, &streams)
         }
     };
-    let named = json!({ "logGroupName": group, "logStreamName": stream });
-    let mut input = named.clone();
-    input["logEvents"] = lines.into();
-    match cx.call("logs", "PutLogEvents", input.clone()).await {
-        Err(failure) if failure.is_missing() => {}
-        put => return put.map(drop),
-    }
-    match cx.call("logs", "CreateLogStream", named).await {
-        Err(failure) if !failure.is_taken() => return Err(failure),
-        Ok(_) | Err(_) => {}
-    }
-    cx.call("logs", "PutLogEvents", input).await.map(drop)
+    let request = PutLogEvents {
+        log_group_name: group,
+        log_stream_name: stream,
+        log_events: lines,
+    };
+    cx.put_log_events(&request).await
 }
 
 /// Returns the line of a request. `variable` returns the value of a variable of `$context`. An
@@ -207,6 +205,8 @@ pub fn member(context: &Value, name: &str) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     #[test]

@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use hearth_core::error::ErrorCode;
+use hearth_kit::requests::{InvocationType, Invoke};
 use hearth_kit::{Context, Failure, Invocation, Invoked};
-use serde_json::{Map, Value, json};
 
 use crate::endpoint::{Received, Sent};
 use crate::roles::PRINCIPAL;
@@ -45,8 +45,11 @@ pub async fn invoke(
         });
     };
     let payload = String::from_utf8_lossy(&payload);
-    let input = json!({ "FunctionName": function_arn, "Payload": payload });
-    Ok(invoked(&role.call("lambda", "Invoke", input).await?))
+    let response = role.send(&Invoke::new(function_arn, &payload)).await?;
+    Ok(Invoked {
+        payload: response.payload.into(),
+        is_error: response.function_error.is_some(),
+    })
 }
 
 /// Has a function answer a mapped request, with the body as the event. The header
@@ -62,25 +65,16 @@ pub async fn ask(
     sent: &Sent,
 ) -> Result<Received, Failure> {
     let kind = sent.headers.get("x-amz-invocation-type");
-    let invoked = if kind.is_some_and(|kind| kind == "Event") {
+    if kind.is_some_and(|kind| kind == "Event") {
         let payload = String::from_utf8_lossy(&sent.body);
-        let input = json!({
-            "FunctionName": function_arn, "InvocationType": "Event", "Payload": payload,
-        });
+        let request = Invoke {
+            invocation_type: InvocationType::Event,
+            ..Invoke::new(function_arn, &payload)
+        };
         let service = cx.of_service(PRINCIPAL, source_arn);
-        let caller = role.unwrap_or(&service);
-        invoked(&caller.call("lambda", "Invoke", input).await?)
-    } else {
-        invoke(cx, (function_arn, role), source_arn, sent.body.clone()).await?
-    };
-    Ok(Received::of_function(invoked.payload))
-}
-
-/// Returns the answer of a function that was invoked by an operation.
-fn invoked(answer: &Map<String, Value>) -> Invoked {
-    let payload = answer.get("Payload").and_then(Value::as_str);
-    Invoked {
-        payload: Bytes::from(payload.unwrap_or_default().to_owned()),
-        is_error: answer.contains_key("FunctionError"),
+        role.unwrap_or(&service).send(&request).await?;
+        return Ok(Received::of_function(Bytes::new()));
     }
+    let invoked = invoke(cx, (function_arn, role), source_arn, sent.body.clone()).await?;
+    Ok(Received::of_function(invoked.payload))
 }

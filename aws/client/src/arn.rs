@@ -1,5 +1,7 @@
 //! ARNs of queues, topics, buckets and event buses, with the parts that requests to them need.
 
+use hearth_core::Arn;
+
 use crate::error::ServiceError;
 use crate::service::Service;
 
@@ -13,9 +15,14 @@ pub(crate) struct Target<'a> {
 
 /// Parses an ARN, which must be one of `service`.
 pub(crate) fn parse(arn: &str, service: Service) -> Result<Target<'_>, ServiceError> {
-    let parts: Vec<&str> = arn.splitn(6, ':').collect();
-    let found = match parts[..] {
-        ["arn", _, id, region, account, resource] if id == service.id() => {
+    let found = match Arn::parse(arn) {
+        Some(Arn {
+            service: id,
+            region,
+            account,
+            resource,
+            ..
+        }) if id == service.id() => {
             // The name of a bucket is unique everywhere. All other targets need a region and an
             // account.
             let is_placed = !region.is_empty() && !account.is_empty();

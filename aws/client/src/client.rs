@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use hearth_aws_protocol::sigv4::{self, SecretKey, Signer};
+use hearth_kit::{Context, Failure, requests};
 use hearth_node::Seams;
 use hearth_node::clock::SharedClock;
 use hearth_node::grpc::retry;
@@ -22,14 +23,15 @@ use http::{HeaderName, HeaderValue, Method, Request};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC};
 use reqwest::redirect::Policy;
 use reqwest::{Response, Url};
+use serde::de::DeserializeOwned;
 use time::OffsetDateTime;
 use tracing::debug;
 
 use crate::error::ServiceError;
 use crate::options::{EndpointOptions, ServicesOptionsError};
-use crate::own::OwnEndpoint;
 use crate::refusal;
 use crate::retry::BACKOFF;
+use crate::role::Sender;
 use crate::service::Service;
 
 /// The longest wait for a connection.
@@ -83,8 +85,6 @@ pub(crate) struct Endpoint {
     /// Whether functions use the credentials of their roles instead of the key.
     pub(crate) as_role: bool,
     timeout: Duration,
-    /// The cluster's own service, in the place of the address.
-    own: Option<OwnEndpoint>,
 }
 
 /// A request before it is signed. It is the same for all attempts.
@@ -139,6 +139,17 @@ impl Call {
         }
     }
 
+    /// Returns a request in the JSON protocol of SQS or EventBridge.
+    pub(crate) fn json<R: requests::Request>(request: &R) -> Self {
+        let (content_type, prefix) = match R::SERVICE {
+            "sqs" => ("application/x-amz-json-1.0", "AmazonSQS"),
+            _ => ("application/x-amz-json-1.1", "AWSEvents"),
+        };
+        let target = HeaderValue::try_from(format!("{prefix}.{}", R::OPERATION));
+        let target = target.expect("the names of operations are letters");
+        Self::post(content_type, request.to_json().to_string()).with("x-amz-target", target)
+    }
+
     /// Sets the largest answer in bytes, and the shortest timeout.
     pub(crate) fn answered_with(mut self, max_bytes: usize, timeout: Duration) -> Self {
         self.answer_max_bytes = max_bytes;
@@ -181,21 +192,7 @@ impl Endpoint {
             key,
             as_role: options.as_role,
             timeout: options.timeout.0,
-            own: None,
         }))
-    }
-
-    /// Returns the endpoint of one of the cluster's own services.
-    pub(crate) fn own(service: Service, own: OwnEndpoint) -> Self {
-        Self {
-            service,
-            url: Url::parse("http://localhost").expect("the text is a URL"),
-            region: String::new(),
-            key: None,
-            as_role: false,
-            timeout: EndpointOptions::default().timeout.0,
-            own: Some(own),
-        }
     }
 
     /// Returns the HTTP request. It is signed if there is a key.
@@ -231,12 +228,6 @@ impl Endpoint {
         Ok(Request::from_parts(parts, call.body.clone()))
     }
 
-    /// Whether requests have the permissions of the function's role alone. The cluster's own services
-    /// always know the role.
-    pub(crate) fn is_of_role(&self) -> bool {
-        self.as_role || self.own.is_some()
-    }
-
     /// Returns the region in signatures.
     pub(crate) fn region(&self) -> &str {
         &self.region
@@ -259,6 +250,12 @@ impl Endpoint {
     pub(crate) fn unreachable(&self, reason: String) -> ServiceError {
         let service = self.service;
         ServiceError::Unreachable { service, reason }
+    }
+
+    /// Parses a JSON response of the server.
+    pub(crate) fn parse<T: DeserializeOwned>(&self, body: &[u8]) -> Result<T, ServiceError> {
+        serde_json::from_slice(body)
+            .map_err(|error| self.protocol(format!("it cannot be read: {error}")))
     }
 
     /// Returns the error for an answer that is not one of the service's.
@@ -304,6 +301,26 @@ impl Client {
         .await
     }
 
+    /// Calls one of the cluster's own services as the sender's role, with the same retries.
+    pub(crate) async fn call_own<'a, T, F>(
+        &self,
+        service: Service,
+        sender: &'a Sender<'_>,
+        call: impl Fn(&'a Context) -> F + Sync,
+    ) -> Result<T, ServiceError>
+    where
+        F: Future<Output = Result<T, Failure>>,
+    {
+        let attempt = || async {
+            let session = sender.session.as_ref().map_err(Failure::clone);
+            let result = async { call(session?).await }.await;
+            result.map_err(|failure| {
+                refusal::refused(service, failure.status, &failure.code, &failure.message)
+            })
+        };
+        retry(&BACKOFF, &*self.random, ServiceError::is_retryable, attempt).await
+    }
+
     /// Returns the HTTP client for requests to an endpoint.
     pub(crate) fn http(&self, endpoint: &Endpoint) -> Result<&reqwest::Client, ServiceError> {
         kept(&self.http, build).map_err(|reason| endpoint.unsendable(reason))
@@ -312,14 +329,6 @@ impl Client {
     /// Returns the body of a successful answer.
     async fn attempt(&self, endpoint: &Endpoint, call: &Call) -> Result<Vec<u8>, ServiceError> {
         let request = endpoint.request(call, self.now())?;
-        if let Some(own) = &endpoint.own {
-            let response = own.services.answer(&own.caller, request).await;
-            let (status, body) = (response.status(), response.into_body());
-            if status.is_success() {
-                return Ok(body.into());
-            }
-            return Err(refusal::read(endpoint.service, status.as_u16(), &body));
-        }
         let http = self.http(endpoint)?;
         let request = request.try_into();
         let request = request.map_err(|error| endpoint.unsendable(cause(error)))?;

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hearth_aws_protocol::sigv4::SecretKey;
+use hearth_kit::{Context, Failure};
 use percent_encoding::utf8_percent_encode;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
@@ -24,20 +25,19 @@ const KEPT_FOR: Duration = Duration::from_secs(15 * 60);
 /// The time before the end of credentials at which they are replaced.
 const RENEWED_BEFORE: Duration = Duration::from_secs(60);
 
-/// A function that sends something.
-#[derive(Clone, Copy)]
+/// The function or pipe for which a request is sent.
 pub struct Sender<'a> {
     /// The account of the function.
     pub account: &'a str,
     /// The ARN of the function's role.
     pub role: &'a str,
-    /// The name of the function. The session has the same name.
+    /// The name of the function. A session of an external STS has the same name.
     pub function: &'a str,
-    /// Makes an identity token of the function. Only some endpoints need one. The result is `None`
-    /// if the function has no identity.
-    pub token: &'a (dyn Fn() -> Option<String> + Send + Sync),
-    /// The trace that the cluster's own services continue. It may be empty.
-    pub trace: &'a str,
+    /// Creates an identity token, for endpoints with `as_role`. The result is `None` if the function
+    /// has no identity.
+    pub token: Box<dyn Fn() -> Option<String> + Send + Sync + 'a>,
+    /// The role's session in this cluster, or the reason why the role cannot be assumed.
+    pub session: Result<Context, Failure>,
 }
 
 impl fmt::Debug for Sender<'_> {

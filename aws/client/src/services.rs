@@ -2,15 +2,14 @@
 //! file.
 
 use std::borrow::Cow;
-use std::sync::{Arc, OnceLock};
 
-use hearth_aws_protocol::ApiError;
+use hearth_core::Arn;
+use hearth_kit::{Failure, Target, TargetMessage};
 use hearth_node::Seams;
 
 use crate::client::{Client, Endpoint};
 use crate::error::ServiceError;
 use crate::options::{ServicesOptions, ServicesOptionsError};
-use crate::own::{Own, OwnCaller, OwnEndpoint};
 use crate::refusal;
 use crate::remembered::Remembered;
 use crate::role::{RoleKey, Sender};
@@ -27,7 +26,6 @@ pub struct Services {
     endpoints: Vec<Endpoint>,
     /// The operator's account. The servers behind the endpoints keep its resources alone.
     owner: String,
-    own: OnceLock<Arc<dyn Own>>,
 }
 
 impl Services {
@@ -52,28 +50,18 @@ impl Services {
             role_keys: Remembered::default(),
             endpoints: endpoints.collect::<Result<_, _>>()?,
             owner: owner.to_owned(),
-            own: OnceLock::new(),
         })
-    }
-
-    /// Sets the cluster's own services. They answer the requests to services without an endpoint.
-    pub fn set_own(&self, own: Arc<dyn Own>) {
-        // A node does so once, at its start.
-        drop(self.own.set(own));
     }
 
     /// Whether a service has an endpoint, or is one of the cluster's own.
     pub fn has(&self, service: Service) -> bool {
-        self.is_outside(service) || self.own(service).is_some()
+        self.is_outside(service)
+            || matches!(service, Service::EventBridge | Service::Sns | Service::Sqs)
     }
 
     /// Whether an operator configured an endpoint for a service.
     pub fn is_outside(&self, service: Service) -> bool {
         self.endpoint(service).is_ok()
-    }
-
-    fn own(&self, service: Service) -> Option<&Arc<dyn Own>> {
-        self.own.get().filter(|own| own.has(service.id()))
     }
 
     /// Returns the endpoint of a service.
@@ -107,58 +95,63 @@ impl Services {
             return Err(ServiceError::ForeignFunction { service, owner });
         }
         // The ARN of a bucket has no account.
-        if [Some(""), Some(account), None].contains(&arn.split(':').nth(4)) {
+        if ["", account].contains(&Arn::parts(arn).account) {
             return Ok(());
         }
         let arn = arn.to_owned();
         Err(ServiceError::Foreign { service, arn })
     }
 
-    /// Checks that the role of a function may run an action, such as `s3:PutObject`, on a resource.
+    /// Sends a message to a queue, a topic or a bus, on an external server or else in the cluster.
     ///
     /// # Errors
-    /// The role does not exist or lacks the permission, or its policies are not known yet.
-    pub async fn authorize(
+    /// See [`ServiceError`].
+    pub async fn send(
         &self,
         sender: &Sender<'_>,
-        action: &'static str,
         arn: &str,
-    ) -> Result<(), ApiError> {
-        let starting = || ApiError::service_unavailable("The gateway starts.");
-        let own = self.own.get().ok_or_else(starting)?;
-        let caller = OwnCaller::new(action.split(':').next().unwrap_or_default(), sender);
-        own.authorize(&caller, action, arn).await
+        message: &TargetMessage<'_>,
+    ) -> Result<(), ServiceError> {
+        let target = &Target::new(arn);
+        match Service::of(arn) {
+            Some(service) if self.has(service) && !self.is_outside(service) => {
+                let send = |cx| target.send(cx, message.clone());
+                self.client.call_own(service, sender, send).await
+            }
+            Some(Service::Sqs) => self.send_to_queue(sender, arn, message).await,
+            Some(Service::Sns) => self.publish(sender, arn, message).await,
+            Some(Service::EventBridge) => self.put_event(sender, arn, message).await,
+            _ => Err(ServiceError::BadArn {
+                arn: arn.to_owned(),
+                wanted: "a queue, a topic or an event bus",
+            }),
+        }
     }
 
     /// Returns the endpoint for one action of a function on the resource `arn`. This is the only way
-    /// to an endpoint for a function, and it always involves the function's role. Own services and
-    /// servers with `as_role` check the role themselves. For a server that sees only the operator's
-    /// key, the gateway checks it here.
+    /// to an endpoint for a function, and it always involves the function's role. Servers with
+    /// `as_role` check the role themselves. For a server that sees only the operator's key, the
+    /// gateway checks it here.
     pub(crate) async fn endpoint_as(
         &self,
         service: Service,
         sender: &Sender<'_>,
         (action, arn): (&'static str, &str),
     ) -> Result<Cow<'_, Endpoint>, ServiceError> {
-        let endpoint = match (self.endpoint(service), self.own(service)) {
-            (Err(_), Some(own)) => {
-                let own = OwnEndpoint {
-                    services: Arc::clone(own),
-                    caller: OwnCaller::new(service.id(), sender),
-                };
-                return Ok(Cow::Owned(Endpoint::own(service, own)));
-            }
-            (endpoint, _) => endpoint?,
-        };
+        let endpoint = self.endpoint(service)?;
         if !endpoint.as_role {
             self.check_owner(sender.account, arn)?;
-            self.authorize(sender, action, arn).await.map_err(|error| {
+            let authorized = async {
+                let cx = sender.session.as_ref().map_err(Failure::clone)?;
+                Ok(cx.platform.authorize_external(cx, action, arn).await?)
+            };
+            authorized.await.map_err(|failure: Failure| {
                 // Readers would take a validation error for one about their position.
-                let (status, code) = match error.status().is_server_error() {
-                    true => (503, "ServiceUnavailable"),
-                    false => (403, "AccessDenied"),
+                let (status, code) = match failure.status {
+                    500.. => (503, "ServiceUnavailable"),
+                    _ => (403, "AccessDenied"),
                 };
-                refusal::refused(service, status, code, error.message())
+                refusal::refused(service, status, code, &failure.message)
             })?;
             return Ok(Cow::Borrowed(endpoint));
         }

@@ -1,6 +1,6 @@
 //! Messages to topics, in SNS's query protocol: requests are forms, and answers are XML.
 
-use hearth_core::events::document::MessageAttribute;
+use hearth_kit::TargetMessage;
 use percent_encoding::utf8_percent_encode;
 
 use crate::arn;
@@ -14,21 +14,17 @@ use crate::services::Services;
 const CONTENT_TYPE: &str = "application/x-www-form-urlencoded; charset=utf-8";
 
 impl Services {
-    /// Publishes a message of a function to a topic.
-    ///
-    /// # Errors
-    /// See [`ServiceError`].
-    pub async fn publish(
+    /// Publishes a message to a topic.
+    pub(crate) async fn publish(
         &self,
         sender: &Sender<'_>,
         topic_arn: &str,
-        message: &str,
-        attributes: &[MessageAttribute],
+        message: &TargetMessage<'_>,
     ) -> Result<(), ServiceError> {
         arn::parse(topic_arn, Service::Sns)?;
         let access = ("sns:Publish", topic_arn);
         let endpoint = &*self.endpoint_as(Service::Sns, sender, access).await?;
-        let call = Call::post(CONTENT_TYPE, form(topic_arn, message, attributes));
+        let call = Call::post(CONTENT_TYPE, form(topic_arn, message));
         let understand = |answer: Vec<u8>| {
             let answer = String::from_utf8_lossy(&answer);
             match between(&answer, "MessageId") {
@@ -40,7 +36,7 @@ impl Services {
     }
 }
 
-fn form(topic_arn: &str, message: &str, attributes: &[MessageAttribute]) -> String {
+fn form(topic_arn: &str, message: &TargetMessage<'_>) -> String {
     let mut form = String::from("Action=Publish&Version=2010-03-31");
     let mut field = |name: &str, value: &str| {
         form.push('&');
@@ -49,12 +45,14 @@ fn form(topic_arn: &str, message: &str, attributes: &[MessageAttribute]) -> Stri
         form.extend(utf8_percent_encode(value, ESCAPED));
     };
     field("TopicArn", topic_arn);
-    field("Message", message);
-    for (number, attribute) in (1..).zip(attributes) {
+    field("Message", &String::from_utf8_lossy(message.body));
+    for (number, (name, attribute)) in (1..).zip(&message.attributes) {
         let entry = format!("MessageAttributes.entry.{number}");
-        field(&format!("{entry}.Name"), attribute.name);
-        field(&format!("{entry}.Value.DataType"), attribute.data_type);
-        field(&format!("{entry}.Value.StringValue"), &attribute.value);
+        field(&format!("{entry}.Name"), name);
+        field(&format!("{entry}.Value.DataType"), &attribute.data_type);
+        if let Some(value) = &attribute.string_value {
+            field(&format!("{entry}.Value.StringValue"), value);
+        }
     }
     form
 }
@@ -65,26 +63,22 @@ mod tests {
 
     #[test]
     fn a_form_has_every_attribute_and_nothing_of_a_value_unescaped() {
-        let attributes = [
-            MessageAttribute {
-                name: "ErrorCode",
-                data_type: "Number",
-                value: "200".to_owned(),
-            },
-            MessageAttribute {
-                name: "ErrorMessage",
-                data_type: "String",
-                value: "a+b&c=\u{e9}\n".to_owned(),
-            },
-        ];
+        let mut message = TargetMessage::new("{\"a\": 1}");
+        for (name, data_type, value) in [
+            ("ErrorCode", "Number", "200"),
+            ("ErrorMessage", "String", "a+b&c=\u{e9}\n"),
+        ] {
+            let value = hearth_kit::requests::MessageAttribute::text(data_type, value);
+            message.attributes.insert(name.to_owned(), value);
+        }
         assert_eq!(
-            form("arn:aws:sns:r:1:t", "{\"a\": 1}", &attributes),
+            form("arn:aws:sns:r:1:t", &message),
             "Action=Publish&Version=2010-03-31&TopicArn=arn%3Aaws%3Asns%3Ar%3A1%3At&Message=%7B%22a%22%3A%201%7D\
              &MessageAttributes.entry.1.Name=ErrorCode&MessageAttributes.entry.1.Value.DataType=Number\
              &MessageAttributes.entry.1.Value.StringValue=200\
              &MessageAttributes.entry.2.Name=ErrorMessage&MessageAttributes.entry.2.Value.DataType=String\
              &MessageAttributes.entry.2.Value.StringValue=a%2Bb%26c%3D%C3%A9%0A"
         );
-        assert!(form("t", "", &[]).ends_with("&TopicArn=t&Message="));
+        assert!(form("t", &TargetMessage::default()).ends_with("&TopicArn=t&Message="));
     }
 }

@@ -5,14 +5,14 @@
 //! need not be reachable from here.
 
 use std::borrow::Cow;
-use std::collections::BTreeMap;
 use std::time::Duration;
 
-use hearth_core::events::document::MessageAttribute;
 use hearth_core::mapping::queue::QueueMessage;
-use http::HeaderValue;
-use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
+use hearth_kit::TargetMessage;
+use hearth_kit::requests::{
+    BatchEntry, DeleteMessageBatch, GetQueueAttributes, GetQueueUrl, QueueUrl, Receipt,
+    ReceiveMessage, Request, SendMessage,
+};
 
 use crate::arn::{self, Target};
 use crate::client::{Call, Endpoint};
@@ -22,7 +22,6 @@ use crate::role::Sender;
 use crate::service::Service;
 use crate::services::Services;
 
-const CONTENT_TYPE: &str = "application/x-amz-json-1.0";
 /// The most messages that SQS returns or deletes at a time.
 pub const RECEIVED_MAX: usize = 10;
 /// The longest wait for messages. "Enter a value from 0 to 20 seconds."
@@ -33,130 +32,38 @@ const DELETE_TRIES: u32 = 2;
 /// The largest answer with messages: ten messages of 1 MiB each, as JSON.
 const MESSAGES_MAX_BYTES: usize = 32 * 1024 * 1024;
 
-#[derive(Serialize)]
-#[serde(rename_all = "PascalCase")]
-struct GetQueueUrl<'a> {
-    queue_name: &'a str,
-    #[serde(rename = "QueueOwnerAWSAccountId")]
-    account: &'a str,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct QueueUrl {
-    queue_url: String,
-}
-
-#[derive(Serialize)]
-#[serde(rename_all = "PascalCase")]
-struct SendMessage<'a> {
-    queue_url: &'a str,
-    message_body: &'a str,
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    message_attributes: BTreeMap<&'a str, AttributeValue<'a>>,
-}
-
-#[derive(Serialize)]
-#[serde(rename_all = "PascalCase")]
-struct AttributeValue<'a> {
-    data_type: &'a str,
-    string_value: &'a str,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct Sent {
-    #[serde(rename = "MessageId")]
-    _message_id: String,
-}
-
-#[derive(Serialize)]
-#[serde(rename_all = "PascalCase")]
-struct ReceiveMessage<'a> {
-    queue_url: &'a str,
-    max_number_of_messages: usize,
-    wait_time_seconds: u64,
-    /// The attributes of a message that SQS returns. This is the field's older name, because other
-    /// vendors' servers do not know the newer one.
-    attribute_names: [&'static str; 1],
-    message_attribute_names: [&'static str; 1],
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct Received {
-    /// The messages. If the queue is empty, some servers send null, and SQS leaves the field out.
-    messages: Option<Vec<QueueMessage>>,
-}
-
-#[derive(Serialize)]
-#[serde(rename_all = "PascalCase")]
-struct DeleteMessageBatch<'a> {
-    queue_url: &'a str,
-    entries: Vec<DeletedEntry<'a>>,
-}
-
-#[derive(Serialize)]
-#[serde(rename_all = "PascalCase")]
-struct DeletedEntry<'a> {
-    id: String,
-    receipt_handle: &'a str,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct Deleted {
-    failed: Option<Vec<NotDeleted>>,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct NotDeleted {
-    id: String,
-    code: Option<String>,
-    message: Option<String>,
-}
-
-#[derive(Serialize)]
-#[serde(rename_all = "PascalCase")]
-struct GetQueueAttributes<'a> {
-    queue_url: &'a str,
-    attribute_names: [&'static str; 1],
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct QueueAttributes {
-    #[serde(default)]
-    attributes: BTreeMap<String, String>,
+/// A queue on which a sender may run an action.
+struct Queue<'a> {
+    services: &'a Services,
+    sender: &'a Sender<'a>,
+    arn: &'a str,
+    url: String,
+    /// The external server, or `None` for the cluster's own service.
+    endpoint: Option<Cow<'a, Endpoint>>,
 }
 
 impl Services {
-    /// Sends a message of a function to a queue.
-    ///
-    /// # Errors
-    /// See [`ServiceError`].
-    pub async fn send_to_queue(
+    /// Sends a message to a queue of an external server.
+    pub(crate) async fn send_to_queue(
         &self,
         sender: &Sender<'_>,
         queue_arn: &str,
-        body: &str,
-        attributes: &[MessageAttribute],
+        message: &TargetMessage<'_>,
     ) -> Result<(), ServiceError> {
-        let queue = arn::parse(queue_arn, Service::Sqs)?;
-        let access = ("sqs:SendMessage", queue_arn);
-        let endpoint = &*self.endpoint_as(Service::Sqs, sender, access).await?;
-        if let Some(url) = self.queue_urls.known(queue_arn) {
-            match self.send_message(endpoint, &url, body, attributes).await {
-                // The queue may have been made again in the meantime, with another URL.
-                Err(error) if error.names_no_queue() => self.queue_urls.forget(queue_arn),
-                answer => return answer,
-            }
+        let send = || async {
+            let queue = self.queue(sender, "sqs:SendMessage", queue_arn).await?;
+            let request = SendMessage {
+                queue_url: &queue.url,
+                message: message.for_queue(),
+            };
+            queue.call(&request, Duration::ZERO).await.map(drop)
+        };
+        let is_cached = self.queue_urls.known(queue_arn).is_some();
+        match send().await {
+            // The queue may have been created again, with another URL.
+            Err(error) if is_cached && error.names_no_queue() => send().await,
+            result => result,
         }
-        let url = self.queue_url(endpoint, queue).await?;
-        self.send_message(endpoint, &url, body, attributes).await?;
-        self.queue_urls.learn(queue_arn, url);
-        Ok(())
     }
 
     /// Returns at most ten messages for a function. It waits for the first message for `wait`, but
@@ -171,21 +78,19 @@ impl Services {
         (most, wait): (usize, Duration),
     ) -> Result<Vec<QueueMessage>, ServiceError> {
         let wait_s = wait.as_secs().min(RECEIVE_WAIT_MAX_S);
-        let (endpoint, url) = self
+        let queue = self
             .queue(receiver, "sqs:ReceiveMessage", queue_arn)
             .await?;
-        let question = ReceiveMessage {
-            queue_url: &url,
+        let request = ReceiveMessage {
+            queue_url: &queue.url,
             max_number_of_messages: most.clamp(1, RECEIVED_MAX),
             wait_time_seconds: wait_s,
-            attribute_names: ["All"],
-            message_attribute_names: ["All"],
+            // Other vendors' servers do not know the newer member for these attributes.
+            attribute_names: &["All"],
+            message_attribute_names: &["All"],
         };
-        let timeout = Duration::from_secs(wait_s) + endpoint.timeout();
-        let call =
-            call("AmazonSQS.ReceiveMessage", &question).answered_with(MESSAGES_MAX_BYTES, timeout);
-        let received = self.ask_queue::<Received>(&endpoint, queue_arn, &call);
-        Ok(received.await?.messages.unwrap_or_default())
+        let response = queue.call(&request, Duration::from_secs(wait_s)).await?;
+        Ok(response.messages.unwrap_or_default())
     }
 
     /// Deletes messages from a queue, as many of them as possible.
@@ -198,10 +103,10 @@ impl Services {
         queue_arn: &str,
         receipt_handles: &[&str],
     ) -> Result<(), ServiceError> {
-        let (endpoint, url) = self.queue(receiver, "sqs:DeleteMessage", queue_arn).await?;
+        let queue = self.queue(receiver, "sqs:DeleteMessage", queue_arn).await?;
         let mut all = Ok(());
         for some in receipt_handles.chunks(RECEIVED_MAX) {
-            let deleted = self.delete_some(&endpoint, queue_arn, &url, some).await;
+            let deleted = queue.delete(some).await;
             // If the service cannot be reached, the other messages are not tried.
             let is_unreachable =
                 all.is_err() && matches!(deleted, Err(ServiceError::Unreachable { .. }));
@@ -213,33 +118,6 @@ impl Services {
         all
     }
 
-    /// Deletes the messages of one request.
-    async fn delete_some(
-        &self,
-        endpoint: &Endpoint,
-        queue_arn: &str,
-        queue_url: &str,
-        receipt_handles: &[&str],
-    ) -> Result<(), ServiceError> {
-        let mut left = receipt_handles.to_vec();
-        let mut last = Ok(());
-        for _ in 0..DELETE_TRIES {
-            let call = deletion(queue_url, &left);
-            let answer = self.ask_queue::<Deleted>(endpoint, queue_arn, &call);
-            let failed = answer.await?.failed.unwrap_or_default();
-            let Some(first) = failed.first() else {
-                return Ok(());
-            };
-            let code = first.code.as_deref().unwrap_or_default();
-            let message = first.message.as_deref().unwrap_or_default();
-            last = Err(refusal::refused(Service::Sqs, 200, code, message));
-            let numbers = failed.iter().filter_map(|one| one.id.parse::<usize>().ok());
-            let handles = numbers.filter_map(|number| left.get(number).copied());
-            left = handles.collect();
-        }
-        last
-    }
-
     /// Returns the time for which a received message is hidden from other receivers.
     ///
     /// # Errors
@@ -249,61 +127,57 @@ impl Services {
         receiver: &Sender<'_>,
         queue_arn: &str,
     ) -> Result<Duration, ServiceError> {
-        let action = "sqs:GetQueueAttributes";
-        let (endpoint, url) = self.queue(receiver, action, queue_arn).await?;
-        let question = GetQueueAttributes {
-            queue_url: &url,
-            attribute_names: ["VisibilityTimeout"],
-        };
-        let call = call("AmazonSQS.GetQueueAttributes", &question);
-        let answer = self.ask_queue::<QueueAttributes>(&endpoint, queue_arn, &call);
-        let answer = answer.await?.attributes.remove("VisibilityTimeout");
-        let seconds = answer.and_then(|text| text.parse().ok());
-        let missing = || endpoint.protocol("it tells no VisibilityTimeout");
-        seconds.map(Duration::from_secs).ok_or_else(missing)
-    }
-
-    /// Returns the endpoint for a queue, and the queue's URL there.
-    async fn queue(
-        &self,
-        who: &Sender<'_>,
-        action: &'static str,
-        queue_arn: &str,
-    ) -> Result<(Cow<'_, Endpoint>, String), ServiceError> {
-        let queue = arn::parse(queue_arn, Service::Sqs)?;
-        let endpoint = self
-            .endpoint_as(Service::Sqs, who, (action, queue_arn))
+        let queue = self
+            .queue(receiver, "sqs:GetQueueAttributes", queue_arn)
             .await?;
-        let url = match self.queue_urls.known(queue_arn) {
-            Some(url) => url,
-            None => {
-                let url = self.queue_url(&endpoint, queue).await?;
-                self.queue_urls.learn(queue_arn, url.clone());
-                url
-            }
+        let request = GetQueueAttributes {
+            queue_url: &queue.url,
+            attribute_names: &["VisibilityTimeout"],
         };
-        Ok((endpoint, url))
+        let attributes = queue.call(&request, Duration::ZERO).await?.attributes;
+        let seconds = attributes
+            .get("VisibilityTimeout")
+            .and_then(|text| text.parse().ok());
+        seconds
+            .map(Duration::from_secs)
+            .ok_or_else(|| ServiceError::Protocol {
+                service: Service::Sqs,
+                reason: "it has no VisibilityTimeout".to_owned(),
+            })
     }
 
-    async fn ask_queue<T: DeserializeOwned>(
-        &self,
-        endpoint: &Endpoint,
-        queue_arn: &str,
-        call: &Call,
-    ) -> Result<T, ServiceError> {
-        let understand = |answer: Vec<u8>| {
-            serde_json::from_slice(&answer)
-                .map_err(|error| endpoint.protocol(format!("it cannot be read: {error}")))
+    async fn queue<'a>(
+        &'a self,
+        sender: &'a Sender<'a>,
+        action: &'static str,
+        arn: &'a str,
+    ) -> Result<Queue<'a>, ServiceError> {
+        let name = arn::parse(arn, Service::Sqs)?;
+        let mut queue = Queue {
+            services: self,
+            sender,
+            arn,
+            url: hearth_kit::Target::new(arn).queue_url(),
+            endpoint: None,
         };
-        let answer = self.client.call(endpoint, call, understand).await;
-        if answer.as_ref().is_err_and(ServiceError::names_no_queue) {
-            // The queue may have been made again in the meantime, with another URL.
-            self.queue_urls.forget(queue_arn);
+        if self.is_outside(Service::Sqs) {
+            let endpoint = self
+                .endpoint_as(Service::Sqs, sender, (action, arn))
+                .await?;
+            queue.url = match self.queue_urls.known(arn) {
+                Some(url) => url,
+                None => {
+                    let url = self.queue_url(&endpoint, name).await?;
+                    self.queue_urls.learn(arn, url.clone());
+                    url
+                }
+            };
+            queue.endpoint = Some(endpoint);
         }
-        answer
+        Ok(queue)
     }
 
-    /// Returns the queue's URL from SQS. If that request is refused, returns the URL that the queue
+    /// Returns the queue's URL from SQS. If that request is denied, returns the URL that the queue
     /// has at AWS. There a role may use a queue without the permission to ask for its URL, as with
     /// `AWSLambdaSQSQueueExecutionRole`.
     async fn queue_url(
@@ -311,68 +185,71 @@ impl Services {
         endpoint: &Endpoint,
         queue: Target<'_>,
     ) -> Result<String, ServiceError> {
-        let question = GetQueueUrl {
+        let call = Call::json(&GetQueueUrl {
             queue_name: queue.name,
             account: queue.account,
-        };
-        let call = call("AmazonSQS.GetQueueUrl", &question);
-        let understand = |answer: Vec<u8>| {
-            let answer: QueueUrl = serde_json::from_slice(&answer)
-                .map_err(|_| endpoint.protocol("it tells no QueueUrl"))?;
-            Ok(answer.queue_url)
-        };
-        match self.client.call(endpoint, &call, understand).await {
-            Err(error) if endpoint.is_of_role() && error.is_denial() => {
+        });
+        let parse = |body: Vec<u8>| endpoint.parse::<QueueUrl>(&body);
+        match self.client.call(endpoint, &call, parse).await {
+            Err(error) if endpoint.as_role && error.is_denial() => {
                 Ok(endpoint.below(&format!("/{}/{}", queue.account, queue.name)))
             }
-            result => result,
+            result => Ok(result?.queue_url),
         }
     }
+}
 
-    async fn send_message(
+impl Queue<'_> {
+    /// Sends a request. `wait` is the time for which the server may hold it.
+    async fn call<R: Request>(
         &self,
-        endpoint: &Endpoint,
-        queue_url: &str,
-        body: &str,
-        attributes: &[MessageAttribute],
-    ) -> Result<(), ServiceError> {
-        let attributes = attributes.iter().map(|attribute| {
-            let value = AttributeValue {
-                data_type: attribute.data_type,
-                string_value: &attribute.value,
-            };
-            (attribute.name, value)
-        });
-        let message = SendMessage {
-            queue_url,
-            message_body: body,
-            message_attributes: attributes.collect(),
+        request: &R,
+        wait: Duration,
+    ) -> Result<R::Response, ServiceError> {
+        let client = &self.services.client;
+        let Some(endpoint) = &self.endpoint else {
+            return client
+                .call_own(Service::Sqs, self.sender, |cx| cx.send(request))
+                .await;
         };
-        let call = call("AmazonSQS.SendMessage", &message);
-        let understand = |answer: Vec<u8>| match serde_json::from_slice::<Sent>(&answer) {
-            Ok(_) => Ok(()),
-            Err(_) => Err(endpoint.protocol("it tells no MessageId")),
-        };
-        self.client.call(endpoint, &call, understand).await
+        let mut call = Call::json(request);
+        if R::OPERATION == ReceiveMessage::OPERATION {
+            call = call.answered_with(MESSAGES_MAX_BYTES, wait + endpoint.timeout());
+        }
+        let response = client
+            .call(endpoint, &call, |body| endpoint.parse(&body))
+            .await;
+        if response.as_ref().is_err_and(ServiceError::names_no_queue) {
+            // The queue may be created again, with another URL.
+            self.services.queue_urls.forget(self.arn);
+        }
+        response
     }
-}
 
-fn deletion(queue_url: &str, receipt_handles: &[&str]) -> Call {
-    let numbered = receipt_handles.iter().enumerate();
-    let entries = numbered.map(|(number, receipt_handle)| DeletedEntry {
-        id: number.to_string(),
-        receipt_handle,
-    });
-    let question = DeleteMessageBatch {
-        queue_url,
-        entries: entries.collect(),
-    };
-    call("AmazonSQS.DeleteMessageBatch", &question)
-}
-
-fn call(operation: &'static str, input: &impl Serialize) -> Call {
-    let body = serde_json::to_vec(input).expect("texts can be written as JSON");
-    Call::post(CONTENT_TYPE, body).with("x-amz-target", HeaderValue::from_static(operation))
+    /// Deletes the messages of one batch.
+    async fn delete(&self, receipt_handles: &[&str]) -> Result<(), ServiceError> {
+        let mut left = receipt_handles.to_vec();
+        let mut last = Ok(());
+        for _ in 0..DELETE_TRIES {
+            let receipts = left.iter().map(|receipt_handle| Receipt { receipt_handle });
+            let request = DeleteMessageBatch {
+                queue_url: &self.url,
+                entries: BatchEntry::numbered(receipts),
+            };
+            let response = self.call(&request, Duration::ZERO).await?;
+            let Some(first) = response.failed.iter().flatten().next() else {
+                return Ok(());
+            };
+            let code = first.code.as_deref().unwrap_or_default();
+            let message = first.message.as_deref().unwrap_or_default();
+            last = Err(refusal::refused(Service::Sqs, 200, code, message));
+            let indices = response.failed_indices().into_iter();
+            left = indices
+                .filter_map(|index| left.get(index).copied())
+                .collect();
+        }
+        last
+    }
 }
 
 #[cfg(test)]

@@ -274,10 +274,8 @@ impl Services {
     ) -> Result<T, ServiceError> {
         let endpoint = self.endpoint_as(protocol.service, reader, (action, stream_arn(source_arn)));
         let endpoint = &*endpoint.await?;
-        let understand = |answer: Vec<u8>| {
-            serde_json::from_slice(&answer)
-                .map_err(|error| endpoint.protocol(format!("it cannot be read: {error}")))
-        };
-        self.client.call(endpoint, call, understand).await
+        self.client
+            .call(endpoint, call, |body| endpoint.parse(&body))
+            .await
     }
 }

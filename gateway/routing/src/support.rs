@@ -6,6 +6,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use hearth_core::ids::AccountId;
 use hearth_core::mapping::Pipe;
+use hearth_kit::Context;
 
 use crate::sources::Brokers;
 
@@ -48,9 +49,6 @@ pub trait SourceSupport: Debug + Send + Sync {
     /// The reason, for the account.
     async fn check_servers(&self, servers: &[String]) -> Result<(), String>;
 
-    /// Returns the text of a secret, with the permissions of a role.
-    ///
-    /// # Errors
-    /// The reason why there is no text, for the account.
-    async fn secret(&self, account: &AccountId, role: &str, arn: &str) -> Result<String, String>;
+    /// Returns an anonymous context for an account, or `None` while the gateway shuts down.
+    fn context(&self, account: &AccountId, trace_id: &str) -> Option<Context>;
 }

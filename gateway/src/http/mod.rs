@@ -39,5 +39,3 @@ mod signed;
 pub(crate) mod sockets;
 pub(crate) mod trace;
 mod url;
-
-pub(crate) use services::answer;

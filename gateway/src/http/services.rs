@@ -130,7 +130,7 @@ fn name(route: Option<&Result<Route, ApiError>>) -> Option<&'static str> {
 }
 
 /// Checks the caller's permission, runs the handler and returns the response.
-pub(crate) async fn answer(
+pub(super) async fn answer(
     app: &Arc<App>,
     service: &Arc<Service>,
     route: Result<Route, ApiError>,

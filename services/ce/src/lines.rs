@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures::future::join_all;
 use hearth_core::usage::{Charge, DAY_S, Query, bill, month_of};
+use hearth_kit::requests::ListTags;
 use hearth_kit::{Context, Error, Failure};
-use serde_json::json;
 
 use crate::model::{Expression, GroupDefinition, codes};
 use crate::{Billing, invalid, store};
@@ -64,13 +64,12 @@ pub(crate) async fn read(cx: &Context, limits_s: &[u64], has_tags: bool) -> Resu
 
 /// Returns the tags of a function. A deleted one has none.
 async fn tags_of(cx: Context, arn: String) -> Result<(String, Tags), Failure> {
-    let answer = cx.call("lambda", "ListTags", json!({"Resource": arn}));
-    let tags = match answer.await {
-        Ok(mut answer) => answer.remove("Tags").unwrap_or_default(),
+    let tags = match cx.send(&ListTags { resource: &arn }).await {
+        Ok(response) => response.tags,
         Err(failure) if failure.is_passing() => return Err(failure),
-        Err(_) => json!({}),
+        Err(_) => Tags::new(),
     };
-    Ok((arn, serde_json::from_value(tags).unwrap_or_default()))
+    Ok((arn, tags))
 }
 
 async fn add_tags(cx: &Context, lines: &mut [Line]) -> Result<(), Error> {

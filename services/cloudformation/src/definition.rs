@@ -3,11 +3,10 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
+use hearth_kit::requests::GetParameter;
 use hearth_kit::{Context, Error};
-use serde_json::json;
 
 use crate::documents::{Definition, Stack};
-use crate::functions::text;
 use crate::model::{Parameter as Given, Tag, codes};
 use crate::parameters::{self, Parameter};
 use crate::scope::Scope;
@@ -185,15 +184,13 @@ async fn read_parameter(
     let Some(name) = parameters::ssm_name(rules, value).map(str::to_owned) else {
         return Ok(true);
     };
-    let answer = cx
-        .call("ssm", "GetParameter", json!({ "Name": name }))
-        .await;
-    let Ok(answer) = answer else {
+    let request = GetParameter {
+        name: &name,
+        with_decryption: false,
+    };
+    let Ok(response) = cx.send(&request).await else {
         return Ok(false);
     };
-    let found = answer
-        .get("Parameter")
-        .and_then(|parameter| parameter.get("Value"));
-    value.resolved = Some(found.map(text).unwrap_or_default());
+    value.resolved = Some(response.parameter.value);
     Ok(true)
 }

@@ -4,8 +4,9 @@
 
 use std::pin::Pin;
 
+use hearth_kit::requests::{GetParameter, GetSecretValue};
 use hearth_kit::{Context, Failure};
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 
 use crate::functions::text;
 
@@ -88,12 +89,11 @@ async fn read(cx: &Context, reference: &str) -> Result<String, Failure> {
     let (service, rest) = reference.split_once(':').ok_or_else(wrong)?;
     match service {
         "ssm" | "ssm-secure" => {
-            let input = json!({ "Name": rest, "WithDecryption": service == "ssm-secure" });
-            let answer = cx.call("ssm", "GetParameter", input).await?;
-            let value = answer
-                .get("Parameter")
-                .and_then(|parameter| parameter.get("Value"));
-            Ok(value.map(text).unwrap_or_default())
+            let request = GetParameter {
+                name: rest,
+                with_decryption: service == "ssm-secure",
+            };
+            Ok(cx.send(&request).await?.parameter.value)
         }
         "secretsmanager" => {
             // An ARN has colons of its own: `arn:aws:secretsmanager:region:account:secret:name`.
@@ -106,14 +106,15 @@ async fn read(cx: &Context, reference: &str) -> Result<String, Failure> {
                     .copied()
                     .filter(|part| !part.is_empty())
             };
-            let mut input = json!({ "SecretId": id });
-            for (name, value) in [("VersionStage", part(2)), ("VersionId", part(3))] {
-                if let Some(value) = value {
-                    input[name] = value.into();
-                }
-            }
-            let answer = cx.call("secretsmanager", "GetSecretValue", input).await?;
-            let secret = answer.get("SecretString").map(text).unwrap_or_default();
+            let request = GetSecretValue {
+                secret_id: &id,
+                version_stage: part(2),
+                version_id: part(3),
+            };
+            let secret = cx.send(&request).await?.secret_string.ok_or_else(|| {
+                let text = format!("The secret {id} has no SecretString.");
+                Failure::new("ValidationError", text, 400)
+            })?;
             let Some(key) = part(1) else {
                 return Ok(secret);
             };

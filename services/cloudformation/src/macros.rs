@@ -7,6 +7,7 @@ use std::pin::Pin;
 use std::sync::LazyLock;
 
 use hearth_core::bounded::yaml::{self, Dialect};
+use hearth_kit::requests::Invoke;
 use hearth_kit::{Context, Error, Failure, New, Stored};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
@@ -375,14 +376,14 @@ pub(crate) async fn invoke(
     tenant: Option<&str>,
     event: &Value,
 ) -> Result<Value, Failure> {
-    let mut input = json!({ "FunctionName": function, "Payload": event.to_string() });
-    if let Some(tenant) = tenant {
-        input["TenantId"] = tenant.into();
-    }
-    let answer = cx.call("lambda", "Invoke", input).await?;
-    let payload = answer.get("Payload").map(text).unwrap_or_default();
-    let payload: Value = hearth_core::json::from_str(&payload).unwrap_or_default();
-    if answer.contains_key("FunctionError") {
+    let event = event.to_string();
+    let request = Invoke {
+        tenant_id: tenant,
+        ..Invoke::new(function, &event)
+    };
+    let response = cx.send(&request).await?;
+    let payload: Value = hearth_core::json::from_str(&response.payload).unwrap_or_default();
+    if response.function_error.is_some() {
         let message = payload.get("errorMessage").map(text).unwrap_or_default();
         return Err(Failure::new("FunctionError", message, 400));
     }

@@ -2,6 +2,7 @@
 //! reference for CloudFormation" of AWS's guide.
 
 use hearth_kit::Context;
+use hearth_kit::requests::BusEvent;
 use serde_json::json;
 
 use crate::documents::{Event, Stack};
@@ -28,13 +29,13 @@ pub(crate) async fn announce(cx: &Context, stack: &Stack, event: &Event) {
         detail["resource-type"] = event.kind.as_str().into();
     }
     let about = if is_of_stack { "Stack" } else { "Resource" };
-    let entry = json!({
-        "Source": "aws.cloudformation",
-        "DetailType": format!("CloudFormation {about} Status Change"),
-        "Detail": detail.to_string(),
-        "Resources": [stack.id],
-    });
+    let event = BusEvent {
+        source: "aws.cloudformation".to_owned(),
+        detail_type: format!("CloudFormation {about} Status Change"),
+        detail: detail.to_string(),
+        resources: vec![stack.id.clone()],
+        ..BusEvent::default()
+    };
     let service = cx.of_service("cloudformation.amazonaws.com", &stack.id);
-    let put = service.call("events", "PutEvents", json!({ "Entries": [entry] }));
-    drop(put.await);
+    drop(service.put_event(event).await);
 }

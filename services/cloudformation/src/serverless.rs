@@ -6,6 +6,10 @@ use std::time::Duration;
 
 use hearth_core::iam::aws_policies;
 use hearth_core::ids::AccountId;
+use hearth_kit::requests::{
+    CreateFunction, CreateRole, DeleteFunction, FunctionCode, GetFunctionConfiguration,
+    TenancyConfig,
+};
 use hearth_kit::{Context, Error, Failure};
 use serde_json::{Map, Value, json};
 use sha2::{Digest as _, Sha256};
@@ -76,10 +80,14 @@ fn function_name() -> String {
 
 /// Returns the state of the function, or `None` if it does not exist.
 async fn state(cx: &Context, name: &str) -> Result<Option<String>, Failure> {
-    let input = json!({ "FunctionName": name });
-    match cx.call("lambda", "GetFunctionConfiguration", input).await {
+    match cx
+        .send(&GetFunctionConfiguration {
+            function_name: name,
+        })
+        .await
+    {
         Err(failure) if failure.is_missing() => Ok(None),
-        found => Ok(found?.get("State").map(text)),
+        found => Ok(found?.state),
     }
 }
 
@@ -87,33 +95,42 @@ async fn state(cx: &Context, name: &str) -> Result<Option<String>, Failure> {
 async fn install(cx: &Context, name: &str) -> Result<(), Failure> {
     // No user can repair the function, for example after the runtime was missing.
     if state(cx, name).await?.as_deref() == Some("Failed") {
-        let input = json!({ "FunctionName": name });
-        match cx.call("lambda", "DeleteFunction", input).await {
+        match cx
+            .send(&DeleteFunction {
+                function_name: name,
+            })
+            .await
+        {
             Err(failure) if failure.is_missing() => {}
-            deleted => drop(deleted?),
+            deleted => deleted.map(drop)?,
         }
     }
     let trust = json!({ "Version": "2012-10-17", "Statement": [{ "Effect": "Allow", "Principal": { "Service": "lambda.amazonaws.com" }, "Action": "sts:AssumeRole" }] });
-    let role = json!({ "RoleName": NAME, "AssumeRolePolicyDocument": trust.to_string() });
-    match cx.call("iam", "CreateRole", role).await {
+    let role = CreateRole {
+        role_name: NAME,
+        assume_role_policy_document: &trust.to_string(),
+    };
+    match cx.send(&role).await {
         Err(failure) if failure.is_taken() => {}
-        made => drop(made?),
+        created => created.map(drop)?,
     }
     let archive = crate::types::inline_archive(CODE)?;
-    let function = json!({
-        "FunctionName": name,
-        "Description": "Translates templates of the Serverless Application Model for CloudFormation",
-        "Runtime": RUNTIME,
-        "Handler": "index.handler",
-        "Role": format!("arn:aws:iam::{}:role/{NAME}", cx.account()),
-        "MemorySize": 512,
-        "Timeout": 60,
-        "TenancyConfig": { "TenantIsolationMode": "PER_TENANT" },
-        "Code": { "ZipFile": archive },
-    });
-    match cx.call("lambda", "CreateFunction", function).await {
+    let function = CreateFunction {
+        function_name: name,
+        description: "Translates templates of the Serverless Application Model for CloudFormation",
+        runtime: RUNTIME,
+        handler: "index.handler",
+        role: &format!("arn:aws:iam::{}:role/{NAME}", cx.account()),
+        memory_size: 512,
+        timeout: 60,
+        tenancy_config: TenancyConfig {
+            tenant_isolation_mode: "PER_TENANT",
+        },
+        code: FunctionCode { zip_file: &archive },
+    };
+    match cx.send(&function).await {
         Err(failure) if failure.is_taken() => {}
-        made => drop(made?),
+        created => created.map(drop)?,
     }
     for _ in 0..LOOKS_MAX {
         if state(cx, name).await?.as_deref() != Some("Pending") {

@@ -74,10 +74,7 @@ pub(crate) fn check_role(cx: &Context, role: Option<&String>) -> Result<(), Erro
         }
         return Ok(());
     };
-    if cx
-        .platform
-        .is_trusted(cx.account(), role, crate::access::PRINCIPAL)
-    {
+    if cx.assume_role(role, crate::access::PRINCIPAL, "").is_ok() {
         return Ok(());
     }
     Err(invalid(format!(

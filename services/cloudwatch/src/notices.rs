@@ -7,6 +7,7 @@ use bytes::Bytes;
 use hearth_core::Arn;
 use hearth_core::store::Body;
 use hearth_kit::deliveries::{Attempt, Delivering, Delivery, Outcome};
+use hearth_kit::requests::BusEvent;
 use hearth_kit::{Context, Error, Failure, Target, TargetMessage};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -150,23 +151,15 @@ fn ended(result: Result<(), Failure>, number: u32) -> Outcome {
 
 async fn put_event(cx: &Context, change: &Change) -> Result<(), Failure> {
     let arn = arn(cx, &change.name);
-    let entry = json!({
-        "Source": "aws.cloudwatch",
-        "DetailType": "CloudWatch Alarm State Change",
-        "Detail": messages::detail(change).to_string(),
-        "Resources": [arn],
-    });
+    let event = BusEvent {
+        source: "aws.cloudwatch".to_owned(),
+        detail_type: "CloudWatch Alarm State Change".to_owned(),
+        detail: messages::detail(change).to_string(),
+        resources: vec![arn.clone()],
+        ..BusEvent::default()
+    };
     let service = cx.of_service(PRINCIPAL, &arn);
-    let put = service.call("events", "PutEvents", json!({ "Entries": [entry] }));
-    let failed = put.await?.get("FailedEntryCount").and_then(Value::as_u64);
-    match failed.unwrap_or_default() {
-        0 => Ok(()),
-        _ => Err(Failure::new(
-            "InternalFailure",
-            "The bus did not take the event.",
-            500,
-        )),
-    }
+    service.put_event(event).await
 }
 
 /// Runs an action, and notes its end in the history.
@@ -177,7 +170,8 @@ async fn act(cx: &Context, action: &str, change: &Change, number: u32) -> Outcom
         "sns" => {
             let (subject, body) = messages::notification(cx, change);
             let body = body.to_string();
-            let message = TargetMessage::new(&body).with("Subject", subject);
+            let mut message = TargetMessage::new(&body);
+            message.subject = Some(&subject);
             target.send_as(cx, PRINCIPAL, &alarm, message).await
         }
         "lambda" => {

@@ -42,7 +42,10 @@ fn fake(name: &str, operation: &'static str, seen: &Seen) -> Service {
     Service::new(model, |_, _, _| Vec::new()).on_each(&[operation], move |_, _, members| {
         Box::pin(async move {
             seen.lock().unwrap().push(Value::Object(members.named));
-            Answer::of(&())
+            Ok(Answer {
+                json: r#"{"FailedEntryCount": 0}"#.into(),
+                payload: None,
+            })
         })
     })
 }

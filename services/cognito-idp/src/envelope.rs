@@ -6,10 +6,11 @@ use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use hearth_kit::Error;
-use serde_json::{Map, Value, json};
+use hearth_kit::requests::GenerateDataKey;
+use serde_json::Value;
 
 use crate::documents::broken;
-use crate::home::{Home, text};
+use crate::home::Home;
 use crate::model::codes;
 
 /// Version 1, "customer authenticated encrypted data", AES-256-GCM without derivation of keys.
@@ -71,23 +72,26 @@ pub(crate) async fn encrypt(home: &Home, code: &str) -> Result<String, Error> {
     let functions = home.settings().get("LambdaConfig");
     let key_id = functions.and_then(|functions| functions.get("KMSKeyID"));
     let undelivered = |text: &str| Error::new(codes::CODE_DELIVERY_FAILURE, text);
-    let key_id = key_id.ok_or_else(|| undelivered("A custom sender needs a KMSKeyID."))?;
-    let input = json!({
-        "KeyId": key_id, "KeySpec": "AES_256", "EncryptionContext": { CONTEXT: home.id() },
-    });
+    let key_id = key_id
+        .and_then(Value::as_str)
+        .ok_or_else(|| undelivered("A custom sender needs a KMSKeyID."))?;
+    let request = GenerateDataKey {
+        key_id,
+        key_spec: "AES_256",
+        encryption_context: [(CONTEXT, home.id())].into(),
+        dry_run: false,
+    };
     // The caller who gave the pool this key needed `kms:CreateGrant` for it.
     let owner = home
         .cx
         .service_linked("cognito-idp.amazonaws.com", &["kms:GenerateDataKey"], "*");
-    let made = owner.call("kms", "GenerateDataKey", input).await;
-    let made: Map<String, Value> = made.map_err(|failure| {
+    let key = owner.send(&request).await.map_err(|failure| {
         undelivered(&format!("KMS does not encrypt the code: {}", failure.code))
     })?;
-    let bytes = |name: &str| STANDARD.decode(text(&made, name)).unwrap_or_default();
     let key = DataKey {
-        plain: bytes("Plaintext"),
-        encrypted: bytes("CiphertextBlob"),
-        arn: text(&made, "KeyId").to_owned(),
+        plain: key.plaintext.0.to_vec(),
+        encrypted: key.ciphertext_blob.0.to_vec(),
+        arn: key.key_id,
     };
     let mut id = [0; 16];
     home.cx.platform.fill_random(&mut id);

@@ -3,8 +3,9 @@
 
 use std::collections::BTreeMap;
 
+use hearth_kit::requests::{CreateLogGroup, LogEvent, PutLogEvents};
 use hearth_kit::{Error, Failure};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::documents::{Code, Failures, Secrets, User};
 use crate::envelope;
@@ -175,32 +176,36 @@ impl Home {
         let address = notice.user.attribute(notice.attribute);
         let line = json!({ "to": address, "reason": notice.source, "message": text });
         let group = format!("/aws/cognito/userpools/{}", self.id());
-        let named = json!({ "logGroupName": group, "logStreamName": "messages" });
-        let mut input = named.clone();
-        let event = json!({ "timestamp": self.now_ms(), "message": line.to_string() });
-        input["logEvents"] = json!([event]);
+        let request = PutLogEvents {
+            log_group_name: &group,
+            log_stream_name: "messages",
+            log_events: &[LogEvent {
+                timestamp: self.now_ms(),
+                message: line.to_string(),
+            }],
+        };
         let arn = self.cx.arn("logs", &format!("log-group:{group}:*"));
         let actions = &["logs:CreateLog*", "logs:PutLogEvents"];
         let owner = self
             .cx
             .service_linked("cognito-idp.amazonaws.com", actions, &arn);
-        let put = |input: Value| owner.call("logs", "PutLogEvents", input);
         let refused = |failure: Failure| {
             let text = format!("The message cannot be written to {group}: {}", failure.code);
             Error::new(codes::CODE_DELIVERY_FAILURE, text)
         };
-        match put(input.clone()).await {
+        match owner.put_log_events(&request).await {
             Err(failure) if failure.is_missing() => {}
-            written => return written.map(drop).map_err(refused),
+            written => return written.map_err(refused),
         }
-        let only_group = json!({ "logGroupName": group });
-        for (operation, input) in [("CreateLogGroup", only_group), ("CreateLogStream", named)] {
-            match owner.call("logs", operation, input).await {
-                Err(failure) if !failure.is_taken() => return Err(refused(failure)),
-                _ => {}
-            }
+        match owner
+            .send(&CreateLogGroup {
+                log_group_name: &group,
+            })
+            .await
+        {
+            Err(failure) if !failure.is_taken() => Err(refused(failure)),
+            _ => owner.put_log_events(&request).await.map_err(refused),
         }
-        put(input).await.map(drop).map_err(refused)
     }
 
     /// Takes a code that was sent to a user, and makes the change that it allows. `change` gets the

@@ -4,9 +4,10 @@
 use std::time::Duration;
 
 use hearth_kit::deliveries::{Delivery, Outcome};
+use hearth_kit::requests::{CreateSecret, DeleteSecret, GetSecretValue, PutSecretValue};
 use hearth_kit::{Context, Error, Failure, Found, New, timestamp, too_many_writers};
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 
 use crate::deliver::{Owed, details};
 use crate::documents::Connection;
@@ -75,13 +76,10 @@ pub(crate) async fn credentials(
     cx: &Context,
     connection: &Connection,
 ) -> Result<Credentials, Failure> {
-    let input = json!({"SecretId": connection.secret_arn});
-    let secret = secrets(cx)
-        .call("secretsmanager", "GetSecretValue", input)
-        .await?;
-    let text = secret.get("SecretString").and_then(Value::as_str);
+    let request = GetSecretValue::current(&connection.secret_arn);
+    let text = secrets(cx).send(&request).await?.secret_string;
     let unreadable = |_| Failure::new("InvalidSecret", "The secret cannot be read.", 400);
-    hearth_core::json::from_str(text.unwrap_or_default()).map_err(unreadable)
+    hearth_core::json::from_str(&text.unwrap_or_default()).map_err(unreadable)
 }
 
 /// Returns the content of the secret for the parameters of a request: all of them in one object,
@@ -198,14 +196,12 @@ pub(crate) async fn create(
         return Err(taken(format!("Connection {name} already exists.")));
     }
     let secret_name = format!("events!connection/{name}/{}", cx.uuid());
-    let secret = json!({
-        "Name": secret_name, "SecretString": secret(&parameters).to_string(),
-        "ClientRequestToken": cx.uuid(),
-    });
-    let made = secrets(cx)
-        .call("secretsmanager", "CreateSecret", secret)
-        .await;
-    let made = made.map_err(passed_on)?;
+    let request = CreateSecret {
+        name: &secret_name,
+        secret_string: &secret(&parameters).to_string(),
+        client_request_token: &cx.uuid(),
+    };
+    let secret = secrets(cx).send(&request).await.map_err(passed_on)?;
     let now = cx.platform.unix_ms();
     let connection = Connection {
         id: cx.uuid(),
@@ -214,11 +210,7 @@ pub(crate) async fn create(
         state: state(&kind).to_owned(),
         kind,
         shown: shown(&parameters),
-        secret_arn: made
-            .get("ARN")
-            .and_then(Value::as_str)
-            .unwrap_or_default()
-            .to_owned(),
+        secret_arn: secret.arn,
         created_ms: now,
         modified_ms: now,
         authorized_ms: Some(now),
@@ -259,12 +251,11 @@ fn passed_on(failure: Failure) -> Error {
 
 /// Deletes the secret of a connection. If that fails, the secret stays without a use.
 async fn forget(cx: &Context, connection: &Connection) {
-    let input = json!({"SecretId": connection.secret_arn, "ForceDeleteWithoutRecovery": true});
-    drop(
-        secrets(cx)
-            .call("secretsmanager", "DeleteSecret", input)
-            .await,
-    );
+    let request = DeleteSecret {
+        secret_id: &connection.secret_arn,
+        force_delete_without_recovery: true,
+    };
+    drop(secrets(cx).send(&request).await);
 }
 
 /// Has the first token of a client of OAuth asked for.
@@ -328,13 +319,12 @@ pub(crate) async fn update(
             .unwrap_or_else(|| connection.kind.clone());
         if !parameters.is_null() {
             check(&connection.kind, &parameters)?;
-            let secret = json!({
-                "SecretId": connection.secret_arn, "SecretString": secret(&parameters).to_string(),
-                "ClientRequestToken": cx.uuid(),
-            });
-            let owner = secrets(cx);
-            let put = owner.call("secretsmanager", "PutSecretValue", secret);
-            put.await.map_err(passed_on)?;
+            let request = PutSecretValue {
+                secret_id: &connection.secret_arn,
+                secret_string: &secret(&parameters).to_string(),
+                client_request_token: &cx.uuid(),
+            };
+            secrets(cx).send(&request).await.map_err(passed_on)?;
             connection.shown = shown(&parameters);
             connection.state = state(&connection.kind).to_owned();
             connection.authorized_ms = Some(now);

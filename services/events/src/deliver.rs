@@ -8,9 +8,9 @@ use std::time::Duration;
 use hearth_core::Arn;
 use hearth_core::store::Body;
 use hearth_kit::deliveries::{Attempt, Delivering, Delivery, Outcome};
+use hearth_kit::requests::MessageAttribute;
 use hearth_kit::{Context, Error, Failure, Question, TargetMessage};
 use serde::{Deserialize, Serialize};
-use serde_json::json;
 
 use crate::documents::Bus;
 use crate::event::Event;
@@ -214,19 +214,28 @@ impl Sending<'_> {
             () if failure.code.contains("Throttl") => "THROTTLING",
             () => "SDK_CLIENT_ERROR",
         };
-        let text = |value: &str| json!({"DataType": "String", "StringValue": value});
-        let mut attributes = json!({
-            "RULE_ARN": text(&self.rule_arn),
-            "TARGET_ARN": text(self.target.arn.as_deref().unwrap_or_default()),
-            "ERROR_CODE": text(code),
-            "ERROR_MESSAGE": text(&failure.message),
-        });
+        let mut message = TargetMessage::new(self.input);
+        let mut add = |name: &str, data_type, value: &str| {
+            let value = MessageAttribute::text(data_type, value);
+            message.attributes.insert(name.to_owned(), value);
+        };
+        add("RULE_ARN", "String", &self.rule_arn);
+        add(
+            "TARGET_ARN",
+            "String",
+            self.target.arn.as_deref().unwrap_or_default(),
+        );
+        add("ERROR_CODE", "String", code);
+        add("ERROR_MESSAGE", "String", &failure.message);
         if let Some(condition) = exhausted {
-            let retries = attempts.saturating_sub(1).to_string();
-            attributes["RETRY_ATTEMPTS"] = json!({"DataType": "Number", "StringValue": retries});
-            attributes["EXHAUSTED_RETRY_CONDITION"] = text(condition);
+            add(
+                "RETRY_ATTEMPTS",
+                "Number",
+                &attempts.saturating_sub(1).to_string(),
+            );
+            add("EXHAUSTED_RETRY_CONDITION", "String", condition);
         }
-        TargetMessage::new(self.input).with("MessageAttributes", attributes)
+        message
     }
 
     /// Sends a message for the rule. The policy of the resource decides.

@@ -48,7 +48,10 @@ fn fake(name: &str, operations: &'static [&'static str], seen: &Seen) -> Service
                 return Err(Error::service_unavailable("It is busy."));
             }
             seen.lock().unwrap().push(input);
-            Ok(Answer::default())
+            Ok(Answer {
+                json: r#"{"MessageId": "m"}"#.into(),
+                payload: None,
+            })
         })
     })
 }

@@ -10,6 +10,7 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use futures::future::{Either, select};
 use hearth_kit::Context;
+use hearth_kit::requests::Invoke;
 use serde_json::{Value, json};
 
 /// The most bytes of records for one invocation, whose request has at most 6 MB in base64.
@@ -70,14 +71,11 @@ async fn change(
         });
         let count = fits.count().max(1);
         let (batch, others) = rest.split_at(count.min(rest.len()));
-        let input =
-            json!({ "FunctionName": function, "Payload": event(cx, stream, batch).to_string() });
-        let answer = cx.call("lambda", "Invoke", input).await;
-        let answer = answer.map_err(|failure| failure.message)?;
-        let payload = answer.get("Payload").and_then(Value::as_str);
-        let payload: Value =
-            hearth_core::json::from_str(payload.unwrap_or_default()).unwrap_or_default();
-        if answer.contains_key("FunctionError") {
+        let event = event(cx, stream, batch).to_string();
+        let response = cx.send(&Invoke::new(function, &event)).await;
+        let response = response.map_err(|failure| failure.message)?;
+        let payload: Value = hearth_core::json::from_str(&response.payload).unwrap_or_default();
+        if response.function_error.is_some() {
             return Err(format!("The function failed: {}", payload["errorMessage"]));
         }
         read(batch, &payload, &mut changed);

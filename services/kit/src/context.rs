@@ -92,8 +92,9 @@ impl Context {
         part.expect("a node is made with the parts of its services")
     }
 
-    /// Calls an operation of any service for the same caller, with the caller's permissions. `input`
-    /// is an object with the members by their names. The result is one too.
+    /// Calls an operation that a tenant's template, integration or schedule names, with the caller's
+    /// permissions. `input` and the result are objects with the members by their names. All other calls
+    /// use [`Self::send`].
     ///
     /// # Errors
     /// Those of the operation.

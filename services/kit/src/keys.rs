@@ -3,8 +3,9 @@
 //! The cluster's own key encrypts all stored data. A resource's KMS key controls the access to it, as on
 //! AWS: the key must be enabled, and the caller must be allowed to use it.
 
-use serde_json::{Map, Value, json};
+use hearth_aws_protocol::types::Blob;
 
+use crate::requests::{Decrypt, Encrypt, GenerateDataKey};
 use crate::{Context, Failure};
 
 /// The use of a key that a request needs.
@@ -46,20 +47,40 @@ impl Context {
         if key.is_empty() || key.starts_with("alias/aws/") || key.contains(":alias/aws/") {
             return Ok(());
         }
-        let context = context.iter();
-        let context: Map<_, _> = context
-            .map(|(name, value)| ((*name).to_owned(), json!(value)))
-            .collect();
-        let mut input = json!({"KeyId": key, "EncryptionContext": context, "DryRun": true});
-        let (operation, member, value) = match key_use {
-            KeyUse::Encrypt => ("Encrypt", "Plaintext", Value::from("AA==")),
-            KeyUse::GenerateDataKey => ("GenerateDataKey", "KeySpec", "AES_256".into()),
-            KeyUse::Decrypt => ("Decrypt", "DryRunModifiers", json!(["IGNORE_CIPHERTEXT"])),
+        let (cx, key_id, dry_run) = (self.via(service), key, true);
+        let encryption_context = context.iter().copied().collect();
+        let result = match key_use {
+            KeyUse::Encrypt => {
+                let request = Encrypt {
+                    key_id,
+                    encryption_context,
+                    dry_run,
+                    plaintext: Blob(vec![0].into()),
+                };
+                cx.send(&request).await.map(drop)
+            }
+            KeyUse::GenerateDataKey => {
+                let request = GenerateDataKey {
+                    key_id,
+                    encryption_context,
+                    dry_run,
+                    key_spec: "AES_256",
+                };
+                cx.send(&request).await.map(drop)
+            }
+            KeyUse::Decrypt => {
+                let request = Decrypt {
+                    key_id,
+                    encryption_context,
+                    dry_run,
+                    dry_run_modifiers: &["IGNORE_CIPHERTEXT"],
+                };
+                cx.send(&request).await.map(drop)
+            }
         };
-        input[member] = value;
-        match self.via(service).call("kms", operation, input).await {
+        match result {
             Err(failure) if failure.code != "DryRunOperationException" => Err(failure),
-            Ok(_) | Err(_) => Ok(()),
+            Ok(()) | Err(_) => Ok(()),
         }
     }
 }

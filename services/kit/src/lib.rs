@@ -11,9 +11,9 @@
 //! - [`Watched`], [`Mirror`]: documents that each gateway has in its memory, for questions without
 //!   IO.
 //! - [`page`]: pages of lists and their tokens.
-//! - [`Context::call`]: an operation of another service, for the same caller.
+//! - [`Context::send`], [`requests`]: an operation of another service, for the same caller.
 //! - [`Context::assume_role`], [`Context::of_service`]: the identities of work without a caller.
-//! - [`Target`]: one message to the resource of an ARN.
+//! - [`Target`]: messages to the resource of an ARN.
 //! - [`Context::deliver`]: work that is done in the end, whatever machine is lost.
 //! - [`messages`]: the message log, for services that keep messages themselves.
 //! - [`Context::count`]: values for the metrics of CloudWatch.
@@ -45,6 +45,7 @@ mod parts;
 mod permissions;
 mod platform;
 mod principals;
+pub mod requests;
 mod sealed;
 mod sent;
 mod service;
@@ -77,5 +78,5 @@ pub use service::{
     Events, Kept, Opening, Running, Scope, Service, Upkeep, Validate, Work, Working,
 };
 pub use socket::{Accept, Message, Socket, Talking};
-pub use target::{Target, TargetMessage};
+pub use target::{Target, TargetKind, TargetMessage};
 pub use usage::Unbilled;

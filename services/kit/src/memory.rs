@@ -220,13 +220,13 @@ impl Platform for Memory {
         Permissions::all()
     }
 
-    /// Every role may do everything.
-    fn permissions_of_role(&self, _: &AccountId, _: &str) -> Option<Permissions> {
-        Some(Permissions::all())
-    }
-
-    fn is_trusted(&self, _: &AccountId, _: &str, _: &str) -> bool {
-        true
+    async fn authorize_external(
+        &self,
+        cx: &Context,
+        action: &str,
+        arn: &str,
+    ) -> std::result::Result<(), crate::Error> {
+        cx.permissions.check(action, arn)
     }
 
     /// Every role trusts every service, and may do everything.

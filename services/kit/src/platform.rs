@@ -40,11 +40,14 @@ pub trait Platform: Debug + Send + Sync {
     /// Returns the permissions of a caller.
     fn permissions(&self, caller: &Caller) -> Permissions;
 
-    /// Returns the permissions of a role's sessions. `None`: the account has no role with this ARN.
-    fn permissions_of_role(&self, account: &AccountId, role_arn: &str) -> Option<Permissions>;
-
-    /// Whether a role exists and trusts a service, such as `lambda.amazonaws.com`.
-    fn is_trusted(&self, account: &AccountId, role_arn: &str, service: &str) -> bool;
+    /// Checks an action on a resource of an external server, such as a bucket or a stream, with the
+    /// resource's policy and tags. This is for requests that do not pass through [`Self::send`].
+    async fn authorize_external(
+        &self,
+        cx: &Context,
+        action: &str,
+        arn: &str,
+    ) -> std::result::Result<(), Error>;
 
     /// Returns the session in which a service uses a role for the resource `source_arn`. `None`: the
     /// account has no such role, or the role does not trust the service.

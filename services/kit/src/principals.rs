@@ -46,7 +46,8 @@ impl Context {
     /// The role's existence and trust policy are checked at each use.
     ///
     /// # Errors
-    /// `AccessDeniedException` if the role does not exist or does not trust the service.
+    /// `AccessDeniedException` if the role does not exist or does not trust the service, or
+    /// `ServiceUnavailable` if this node has not received all roles yet.
     pub fn assume_role(
         &self,
         role: &str,
@@ -57,6 +58,9 @@ impl Context {
             .platform
             .assume_role(self.account(), role, service, source_arn);
         let (caller, permissions) = assumed.ok_or_else(|| {
+            if !self.platform.mirror().is_complete() {
+                return Error::service_unavailable("Not all roles are known here yet.").into();
+            }
             let text = format!("The role {role} does not exist or does not trust {service}.");
             Failure::new("AccessDeniedException", text, 403)
         })?;

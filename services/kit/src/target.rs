@@ -1,14 +1,43 @@
-//! Delivery of one message to the resource that an ARN names. Rules, topics, buckets, alarms and log
-//! subscriptions use it, so that they all reach the same targets with the same permissions.
+//! Delivery of messages to the resource that an ARN names. Rules, pipes, schedules, topics, buckets,
+//! alarms, log subscriptions and Lambda's destinations use it, so they all reach the same targets with
+//! the same permissions.
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
+use hearth_aws_protocol::types::Blob;
 use hearth_core::Arn;
-use serde_json::{Map, Value, json};
 
+use crate::requests::{
+    Attributes, BatchEntry, BatchResponse, BusEvent, InvocationType, Invoke, LogEvent,
+    MessageAttribute, Publish, PublishBatch, PutEvents, PutFirehoseRecord, PutLogEvents, PutRecord,
+    PutRecordBatch, PutRecords, QueueEntry, SendMessage, SendMessageBatch, StreamRecord,
+    TopicMessage,
+};
 use crate::{Context, Failure};
 
-/// A function, queue, topic, Kinesis stream, Firehose stream or log group.
+/// The most bytes in one batch. This is the limit of SNS; the other services accept more.
+const BATCH_MAX_BYTES: usize = 256 * 1_024;
+/// The bytes that a service may count for an entry in addition to its content.
+const ENTRY_OVERHEAD_BYTES: usize = 64;
+
+/// The kinds of resources that accept messages.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TargetKind {
+    /// A function, which is invoked asynchronously.
+    Function,
+    /// A queue of SQS.
+    Queue,
+    /// A topic of SNS.
+    Topic,
+    /// A bus of EventBridge.
+    Bus,
+    /// A stream of Kinesis.
+    KinesisStream,
+    /// A stream of Firehose.
+    FirehoseStream,
+    /// A log group.
+    LogGroup,
+}
+
+/// The resource that receives messages. See [`TargetKind`].
 #[derive(Clone, Copy, Debug)]
 pub struct Target<'a> {
     text: &'a str,
@@ -22,12 +51,22 @@ pub struct TargetMessage<'a> {
     pub body: &'a [u8],
     /// The message group of a queue or topic, the partition key of a Kinesis stream, or the log stream.
     pub key: Option<&'a str>,
-    /// Further members of the target's operation, such as `Subject` or `MessageAttributes`.
-    pub options: Map<String, Value>,
+    /// The deduplication id for a FIFO queue or topic.
+    pub deduplication_id: Option<&'a str>,
+    /// The subject for a topic.
+    pub subject: Option<&'a str>,
+    /// The attributes for a queue or topic.
+    pub attributes: Attributes,
+    /// The `AWSTraceHeader` for a queue.
+    pub trace_header: Option<&'a str>,
+    /// The time of a log event in milliseconds since 1970. The default is the current time.
+    pub unix_ms: Option<u64>,
+    /// The envelope for a bus. Its bus and detail are replaced.
+    pub envelope: BusEvent,
 }
 
 impl<'a> TargetMessage<'a> {
-    /// Creates a message without a key and options.
+    /// Creates a message that has only a body.
     pub fn new(body: &'a (impl AsRef<[u8]> + ?Sized)) -> Self {
         Self {
             body: body.as_ref(),
@@ -35,12 +74,78 @@ impl<'a> TargetMessage<'a> {
         }
     }
 
-    /// Adds a member of the target's operation.
-    #[must_use]
-    pub fn with(mut self, member: &str, value: impl Into<Value>) -> Self {
-        self.options.insert(member.to_owned(), value.into());
-        self
+    fn text(&self) -> String {
+        String::from_utf8_lossy(self.body).into_owned()
     }
+
+    fn attributes(&self) -> Option<Attributes> {
+        (!self.attributes.is_empty()).then(|| self.attributes.clone())
+    }
+
+    /// Returns the message in the form of SQS.
+    pub fn for_queue(&self) -> QueueEntry<'a> {
+        let trace = |header| {
+            let value = MessageAttribute::text("String", header);
+            Attributes::from([("AWSTraceHeader".to_owned(), value)])
+        };
+        QueueEntry {
+            message_body: self.text(),
+            message_attributes: self.attributes(),
+            message_system_attributes: self.trace_header.map(trace),
+            message_group_id: self.key,
+            message_deduplication_id: self.deduplication_id,
+        }
+    }
+
+    fn for_topic(&self) -> TopicMessage<'a> {
+        TopicMessage {
+            message: self.text(),
+            subject: self.subject,
+            message_attributes: self.attributes(),
+            message_group_id: self.key,
+            message_deduplication_id: self.deduplication_id,
+        }
+    }
+
+    /// Returns the message as an event for the bus with this ARN.
+    pub fn for_bus(&self, bus: &str) -> BusEvent {
+        BusEvent {
+            event_bus_name: Some(bus.to_owned()),
+            detail: self.text(),
+            ..self.envelope.clone()
+        }
+    }
+
+    fn for_stream(&self, kind: TargetKind) -> StreamRecord<'a> {
+        StreamRecord {
+            data: Blob(self.body.to_vec().into()),
+            partition_key: self.key.filter(|_| kind == TargetKind::KinesisStream),
+        }
+    }
+
+    /// Returns an upper bound of the bytes that the message counts for in a batch without attributes.
+    fn size(&self) -> usize {
+        let event = &self.envelope;
+        let texts = event.resources.iter();
+        let texts = texts.chain([&event.source, &event.detail_type]);
+        self.body.len() + texts.map(String::len).sum::<usize>() + ENTRY_OVERHEAD_BYTES
+    }
+}
+
+/// Returns the number of messages in the first batch, which is at least one.
+fn batch_len(kind: TargetKind, messages: &[TargetMessage<'_>]) -> usize {
+    let max_entries = match kind {
+        TargetKind::Function => 1,
+        TargetKind::Queue | TargetKind::Topic | TargetKind::Bus => 10,
+        TargetKind::KinesisStream | TargetKind::FirehoseStream => 500,
+        TargetKind::LogGroup => 10_000,
+    };
+    let mut bytes = 0;
+    let batch = messages.iter().take(max_entries).take_while(|message| {
+        bytes += message.size();
+        bytes <= BATCH_MAX_BYTES
+    });
+    batch.count().max(1)
 }
 
 impl<'a> Target<'a> {
@@ -48,6 +153,26 @@ impl<'a> Target<'a> {
     pub fn new(text: &'a str) -> Self {
         let arn = Arn::parts(text);
         Self { text, arn }
+    }
+
+    /// Returns the kind of the resource.
+    ///
+    /// # Errors
+    /// `NotImplemented` for a resource that accepts no messages.
+    pub fn kind(&self) -> Result<TargetKind, Failure> {
+        Ok(match (self.arn.service, self.arn.typed().0) {
+            ("lambda", _) => TargetKind::Function,
+            ("sqs", _) => TargetKind::Queue,
+            ("sns", _) => TargetKind::Topic,
+            ("events", "event-bus") => TargetKind::Bus,
+            ("kinesis", "stream") => TargetKind::KinesisStream,
+            ("firehose", "deliverystream") => TargetKind::FirehoseStream,
+            ("logs", "log-group") => TargetKind::LogGroup,
+            _ => {
+                let text = format!("Hearth cannot deliver messages to {}.", self.text);
+                return Err(Failure::new("NotImplemented", text, 400));
+            }
+        })
     }
 
     /// Returns the URL of a queue. Servers read only its path.
@@ -95,54 +220,168 @@ impl<'a> Target<'a> {
         self.arn.service == "sqs" && cx.platform.operation("sqs", "SendMessage").is_none()
     }
 
-    /// Sends a message with the permissions of the context. Functions are invoked asynchronously.
+    /// Sends a message with the permissions of the context.
     ///
     /// # Errors
-    /// Those of the target's service, or `NotImplemented` for another kind of resource.
+    /// Those of [`Self::kind`] and of the target's service.
     pub async fn send(&self, cx: &Context, message: TargetMessage<'_>) -> Result<(), Failure> {
-        let text = || String::from_utf8_lossy(message.body);
-        let data = || STANDARD.encode(message.body);
-        let (kind, name) = self.arn.typed();
-        let (operation, mut input) = match (self.arn.service, kind) {
-            ("lambda", _) => (
-                "Invoke",
-                json!({"FunctionName": self.text, "InvocationType": "Event", "Payload": text()}),
-            ),
-            ("sqs", _) => (
-                "SendMessage",
-                json!({"QueueUrl": self.queue_url(), "MessageBody": text()}),
-            ),
-            ("sns", _) => ("Publish", json!({"TopicArn": self.text, "Message": text()})),
-            ("kinesis", "stream") => (
-                "PutRecord",
-                json!({"StreamName": name, "Data": data(), "PartitionKey": message.key}),
-            ),
-            ("firehose", "deliverystream") => (
-                "PutRecord",
-                json!({"DeliveryStreamName": name, "Record": {"Data": data()}}),
-            ),
-            ("logs", "log-group") => {
-                let group = name.trim_end_matches(":*");
-                let mut input = json!({"logGroupName": group, "logStreamName": message.key});
-                match cx.call("logs", "CreateLogStream", input.clone()).await {
-                    Err(failure) if !failure.is_taken() => return Err(failure),
-                    _ => {}
+        let name = self.arn.typed().1;
+        match self.kind()? {
+            TargetKind::Function => {
+                let payload = message.text();
+                let request = Invoke {
+                    invocation_type: InvocationType::Event,
+                    ..Invoke::new(self.text, &payload)
+                };
+                cx.send(&request).await.map(drop)
+            }
+            TargetKind::Queue => {
+                let request = SendMessage {
+                    queue_url: &self.queue_url(),
+                    message: message.for_queue(),
+                };
+                cx.send(&request).await.map(drop)
+            }
+            TargetKind::Topic => {
+                let request = Publish {
+                    topic_arn: self.text,
+                    message: message.for_topic(),
+                };
+                cx.send(&request).await.map(drop)
+            }
+            TargetKind::Bus => cx.put_event(message.for_bus(self.text)).await,
+            kind @ TargetKind::KinesisStream => {
+                let request = PutRecord {
+                    stream_name: name,
+                    record: message.for_stream(kind),
+                };
+                cx.send(&request).await.map(drop)
+            }
+            kind @ TargetKind::FirehoseStream => {
+                let request = PutFirehoseRecord {
+                    delivery_stream_name: name,
+                    record: message.for_stream(kind),
+                };
+                cx.send(&request).await.map(drop)
+            }
+            TargetKind::LogGroup => self.write_log(cx, &[message]).await,
+        }
+    }
+
+    /// Sends messages in as few requests as possible, and returns the indices of those that the target
+    /// did not accept. No request follows a failed one, so messages keep their order.
+    ///
+    /// # Errors
+    /// Those of [`Self::send`], if the first request fails.
+    pub async fn send_all(
+        &self,
+        cx: &Context,
+        messages: &[TargetMessage<'_>],
+    ) -> Result<Vec<usize>, Failure> {
+        let (kind, mut start, mut failed) = (self.kind()?, 0, Vec::new());
+        while start < messages.len() {
+            let end = start + batch_len(kind, &messages[start..]);
+            match self.send_batch(cx, kind, &messages[start..end]).await {
+                Ok(response) => {
+                    let indices = response.failed_indices().into_iter();
+                    failed.extend(
+                        indices
+                            .map(|index| start + index)
+                            .filter(|index| *index < end),
+                    );
                 }
-                input["logEvents"] =
-                    json!([{"timestamp": cx.platform.unix_ms(), "message": text()}]);
-                ("PutLogEvents", input)
+                Err(failure) if start == 0 => return Err(failure),
+                Err(_) => {
+                    failed.extend(start..messages.len());
+                    break;
+                }
             }
-            _ => {
-                let text = format!("Hearth cannot deliver messages to {}.", self.text);
-                return Err(Failure::new("NotImplemented", text, 400));
+            start = end;
+        }
+        Ok(failed)
+    }
+
+    async fn send_batch(
+        &self,
+        cx: &Context,
+        kind: TargetKind,
+        batch: &[TargetMessage<'_>],
+    ) -> Result<BatchResponse, Failure> {
+        let (name, messages) = (self.arn.typed().1, batch.iter());
+        let records = || batch.iter().map(|one| one.for_stream(kind)).collect();
+        match kind {
+            TargetKind::Function => self.send(cx, batch[0].clone()).await?,
+            TargetKind::LogGroup => self.write_log(cx, batch).await?,
+            TargetKind::Queue => {
+                let request = SendMessageBatch {
+                    queue_url: &self.queue_url(),
+                    entries: BatchEntry::numbered(messages.map(TargetMessage::for_queue)),
+                };
+                return cx.send(&request).await;
             }
+            TargetKind::Topic => {
+                let entries = BatchEntry::numbered(messages.map(TargetMessage::for_topic));
+                let request = PublishBatch {
+                    topic_arn: self.text,
+                    publish_batch_request_entries: entries,
+                };
+                return cx.send(&request).await;
+            }
+            TargetKind::Bus => {
+                let entries: &Vec<_> = &messages.map(|one| one.for_bus(self.text)).collect();
+                return Ok(BatchResponse {
+                    failed: None,
+                    records: cx.send(&PutEvents { entries }).await?.entries,
+                });
+            }
+            TargetKind::KinesisStream => {
+                let request = PutRecords {
+                    stream_name: name,
+                    records: records(),
+                };
+                return cx.send(&request).await;
+            }
+            TargetKind::FirehoseStream => {
+                let request = PutRecordBatch {
+                    delivery_stream_name: name,
+                    records: records(),
+                };
+                return cx.send(&request).await;
+            }
+        }
+        Ok(BatchResponse::default())
+    }
+
+    /// Writes messages to the log stream that the first one names.
+    async fn write_log(&self, cx: &Context, batch: &[TargetMessage<'_>]) -> Result<(), Failure> {
+        let now_ms = cx.platform.unix_ms();
+        let events = batch.iter().map(|message| LogEvent {
+            timestamp: message.unix_ms.unwrap_or(now_ms),
+            message: message.text(),
+        });
+        let request = PutLogEvents {
+            log_group_name: self.arn.typed().1.trim_end_matches(":*"),
+            log_stream_name: batch[0].key.unwrap_or_default(),
+            log_events: &events.collect::<Vec<_>>(),
         };
-        if let (Some(group), "sqs" | "sns") = (message.key, self.arn.service) {
-            input["MessageGroupId"] = json!(group);
-        }
-        for (member, value) in message.options {
-            input[member] = value;
-        }
-        cx.call(self.arn.service, operation, input).await.map(drop)
+        cx.put_log_events(&request).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_batch_is_limited_by_entries_and_bytes_and_is_never_empty() {
+        let len = |kind, count, bytes| {
+            let body = vec![0; bytes];
+            batch_len(kind, &vec![TargetMessage::new(&body); count])
+        };
+        assert_eq!(len(TargetKind::Queue, 11, 1), 10);
+        assert_eq!(len(TargetKind::FirehoseStream, 501, 1), 500);
+        assert_eq!(len(TargetKind::Topic, 10, 100_000), 2);
+        assert_eq!(len(TargetKind::Bus, 2, 300_000), 1);
+        assert_eq!(len(TargetKind::Function, 2, 1), 1);
     }
 }

@@ -3,7 +3,7 @@
 
 use crate::codes;
 use crate::part::lambda;
-use hearth_aws_client::{Sender, Service, ServiceError};
+use hearth_aws_client::ServiceError;
 use hearth_aws_protocol::ApiError;
 use hearth_core::attached::NO_FUNCTION;
 use hearth_core::events::FunctionKey;
@@ -27,21 +27,12 @@ pub(super) async fn check_queue(
         return Ok(());
     };
     roles::check_source(cx, function, &found.version.role, queue_arn)?;
-    if !lambda(cx).events.services.has(Service::Sqs) {
-        return Ok(());
-    }
     let key = FunctionKey {
         account: function.account.clone(),
         function: function.name.clone(),
     };
     let role = &found.version.role;
-    let sender = Sender {
-        account: function.account.as_str(),
-        role,
-        function: function.name.as_str(),
-        token: &|| lambda(cx).events.identity(&key, role),
-        trace: "",
-    };
+    let sender = lambda(cx).events.sender(&key, role, "");
     let asked = lambda(cx)
         .events
         .services
@@ -83,13 +74,7 @@ pub(super) async fn check_stream(
         account: function.account.clone(),
         function: function.name.clone(),
     };
-    let sender = Sender {
-        account: function.account.as_str(),
-        role,
-        function: function.name.as_str(),
-        token: &|| lambda(cx).events.identity(&key, role),
-        trace: "",
-    };
+    let sender = lambda(cx).events.sender(&key, role, "");
     let services = &lambda(cx).events.services;
     match services.shards(&sender, source_arn).await {
         Ok(_) | Err(ServiceError::NotConfigured { .. }) => Ok(()),
@@ -170,7 +155,7 @@ mod tests {
     #[test]
     fn only_what_will_not_pass_is_refused() {
         let refused = |status, code: &str| ServiceError::Refused {
-            service: Service::Sqs,
+            service: hearth_aws_client::Service::Sqs,
             status,
             code: code.to_owned(),
             message: String::new(),

@@ -5,16 +5,16 @@ use hearth_aws_protocol::ApiError;
 use hearth_core::Arn;
 use hearth_core::iam::LAMBDA_SERVICE;
 use hearth_core::name::FunctionRef;
-use hearth_kit::Context;
+use hearth_kit::{Context, Failure};
 
 use crate::codes;
 use crate::part::lambda;
 
 /// Checks that a function may have this role, if the operator has enabled the check: the role must
 /// exist and trust Lambda.
-pub(crate) fn check_role(cx: &Context, role: &str) -> Result<(), ApiError> {
+pub(crate) fn check_role(cx: &Context, function: &FunctionRef, role: &str) -> Result<(), ApiError> {
     let is_checked = lambda(cx).enforce_roles;
-    if !is_checked || cx.platform.is_trusted(cx.account(), role, LAMBDA_SERVICE) {
+    if !is_checked || session(cx, function, role).is_ok() {
         return Ok(());
     }
     Err(ApiError::new(
@@ -122,8 +122,15 @@ pub(crate) fn may_role(
     if !lambda(cx).enforce_roles {
         return true;
     }
-    let permissions = cx.platform.permissions_of_role(&function.account, role);
-    permissions.is_some_and(|permissions| permissions.check(action, resource).is_ok())
+    let session = session(cx, function, role);
+    session.is_ok_and(|session| session.permissions.check(action, resource).is_ok())
+}
+
+/// Returns the context in which Lambda uses a role for a function.
+fn session(cx: &Context, function: &FunctionRef, role: &str) -> Result<Context, Failure> {
+    let owner = cx.in_account(&function.account);
+    let arn = owner.arn("lambda", &format!("function:{}", function.name));
+    owner.assume_role(role, LAMBDA_SERVICE, &arn)
 }
 
 #[cfg(test)]

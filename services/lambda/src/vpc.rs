@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use hearth_aws_protocol::ApiError;
 use hearth_core::vpc::VpcConfig;
 use hearth_kit::Context;
+use hearth_kit::requests::{DescribeSecurityGroups, DescribeSubnets, NetworkResources, Request};
 use serde_json::{Value, json};
 
 use crate::codes;
@@ -18,10 +19,15 @@ pub(crate) async fn resolve(
     let Some(config) = VpcConfig::of(kept) else {
         return Ok(());
     };
-    let subnets = json!({ "SubnetIds": config.subnet_ids });
-    let of_subnets = vpcs(cx, "Subnets", subnets).await?;
-    let groups = json!({ "GroupIds": config.security_group_ids });
-    let of_groups = vpcs(cx, "SecurityGroups", groups).await?;
+    let of_subnets = vpcs(
+        cx,
+        &DescribeSubnets {
+            subnet_ids: &config.subnet_ids,
+        },
+    )
+    .await?;
+    let group_ids = &config.security_group_ids;
+    let of_groups = vpcs(cx, &DescribeSecurityGroups { group_ids }).await?;
     let fault = match (of_subnets.len(), of_groups.len()) {
         (2.., _) => "Subnets are required to be in the same VPC.",
         (_, 2..) => "Security Groups are required to be in the same VPC.",
@@ -41,9 +47,12 @@ pub(crate) async fn resolve(
 }
 
 /// Describes subnets or security groups, and returns the ids of their VPCs.
-async fn vpcs(cx: &Context, list: &str, input: Value) -> Result<BTreeSet<String>, ApiError> {
-    let operation = format!("Describe{list}");
-    let answer = cx.call("ec2", &operation, input).await.map_err(|failure| {
+async fn vpcs<R>(cx: &Context, request: &R) -> Result<BTreeSet<String>, ApiError>
+where
+    R: Request<Response = NetworkResources>,
+{
+    let operation = R::OPERATION;
+    let response = cx.send(request).await.map_err(|failure| {
         if failure.is_passing() {
             return ApiError::service_unavailable(failure.message);
         }
@@ -53,10 +62,5 @@ async fn vpcs(cx: &Context, list: &str, input: Value) -> Result<BTreeSet<String>
         );
         ApiError::new(codes::INVALID_PARAMETER_VALUE, text)
     })?;
-    let found = answer.get(list).and_then(Value::as_array);
-    let ids = found
-        .into_iter()
-        .flatten()
-        .filter_map(|one| one["VpcId"].as_str());
-    Ok(ids.map(str::to_owned).collect())
+    Ok(response.all.into_iter().map(|one| one.vpc_id).collect())
 }

@@ -9,8 +9,10 @@ use bytes::Bytes;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use hearth_aws_protocol::ApiError;
+use hearth_core::Arn;
 use hearth_core::store::Body;
 use hearth_kit::deliveries::{Attempt, Delivering, Delivery, Outcome};
+use hearth_kit::requests::Invoke;
 use hearth_kit::{Context, Failure, TargetMessage};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -36,26 +38,19 @@ pub(super) struct Target {
 }
 
 impl Target {
-    /// Returns a part of the ARN.
-    fn part(&self, index: usize) -> &str {
-        self.arn.splitn(6, ':').nth(index).unwrap_or_default()
-    }
-
     /// Returns the service that receives: `lambda`, `kinesis`, `firehose`, or `logs` for a
     /// destination.
     pub(super) fn service(&self) -> &str {
-        self.part(2)
+        Arn::parts(&self.arn).service
     }
 
     pub(super) fn account(&self) -> &str {
-        self.part(4)
+        Arn::parts(&self.arn).account
     }
 
     /// Returns the name after the kind of the resource.
     pub(super) fn name(&self) -> &str {
-        let resource = self.part(5);
-        let name = resource.split_once(['/', ':']);
-        name.map_or(resource, |(_, name)| name)
+        Arn::parts(&self.arn).typed().1
     }
 }
 
@@ -175,9 +170,8 @@ async fn send(cx: &Context, owed: &Owed, content: &[u8]) -> Result<(), Failure> 
 pub(super) async fn test(cx: &Context, owed: &Owed) -> Result<(), ApiError> {
     let target = &owed.target;
     if target.service() == "lambda" {
-        let input = json!({ "FunctionName": target.arn, "InvocationType": "DryRun" });
         let service = cx.of_service(PRINCIPAL, &owed.source(cx));
-        return match service.call("lambda", "Invoke", input).await {
+        return match service.send(&Invoke::dry_run(&target.arn)).await {
             Err(failure) if failure.status == 403 || failure.is_missing() => Err(invalid(
                 "Could not execute the lambda function. Make sure you have given CloudWatch Logs permission to execute your function.",
             )),

@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 use hearth_aws_protocol::{ApiError, codes as shared};
 use hearth_core::logs::{GroupName, Pattern};
 use hearth_core::store::Stored;
+use hearth_kit::requests::GetFunctionConfiguration;
 use hearth_kit::{Context, Found, New, Watched, page, too_many_writers};
 use serde::{Deserialize, Serialize};
-use serde_json::json;
 
 use super::deliver::{self, Owed, Target};
 use super::errors::{invalid, of_core};
@@ -95,19 +95,14 @@ pub(super) async fn check_loop(
     if target.service() != "lambda" {
         return Ok(());
     }
-    let input = json!({ "FunctionName": target.arn });
+    let request = GetFunctionConfiguration {
+        function_name: &target.arn,
+    };
     let actions = &["lambda:GetFunctionConfiguration"];
     let owner = cx.service_linked("logs.amazonaws.com", actions, "*");
     // The test message finds out about a missing function.
-    let found = owner
-        .call("lambda", "GetFunctionConfiguration", input)
-        .await;
-    let logging = found
-        .ok()
-        .and_then(|mut found| found.remove("LoggingConfig"));
-    let own = logging
-        .as_ref()
-        .and_then(|logging| logging["LogGroup"].as_str());
+    let function = owner.send(&request).await.ok();
+    let own = function.and_then(|function| function.logging_config?.log_group);
     let name = target.name().split(':').next().unwrap_or_default();
     let is_own = own.map_or_else(
         || group.as_str() == format!("/aws/lambda/{name}"),

@@ -1,20 +1,16 @@
 //! Calls of enrichments and targets, with the permissions of the pipe's role.
 //! Source: <https://docs.aws.amazon.com/eventbridge/latest/userguide/eb-pipes-event-target.html>.
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use hearth_core::Arn;
 use hearth_events::model::HttpParameters;
 use hearth_events::{call_api, call_destination};
-use hearth_kit::{Context, Error, Failure, Question};
-use serde_json::{Map, Value, json};
+use hearth_kit::requests::{BusEvent, EventTime, Invoke};
+use hearth_kit::{Context, Error, Failure, Question, Target, TargetKind, TargetMessage};
+use serde_json::Value;
 
 use crate::documents::Settings;
 use crate::input::{Facts, decoded, setting, text};
 use crate::invalid;
-
-/// The most bytes of the entries in one request to a queue, a topic or a bus.
-const BATCH_BYTES: usize = 256 * 1_024;
 
 /// An event on its way to the target.
 pub(crate) struct Sent {
@@ -32,24 +28,18 @@ pub(crate) enum Failed {
     Ids(Vec<String>),
 }
 
-/// Returns the service of an ARN, and the resource.
-fn parts(arn: &str) -> (&str, &str) {
-    let mut parts = arn.splitn(6, ':').skip(2);
-    (
-        parts.next().unwrap_or_default(),
-        parts.nth(2).unwrap_or_default(),
-    )
-}
-
 /// Whether an ARN is that of a web server: an API destination, or an API.
 fn is_web(arn: &str) -> bool {
-    let (service, resource) = parts(arn);
-    service == "execute-api" || service == "events" && resource.starts_with("api-destination/")
+    let arn = Arn::parts(arn);
+    matches!(
+        (arn.service, arn.typed().0),
+        ("execute-api", _) | ("events", "api-destination")
+    )
 }
 
 /// Checks that Hearth can call an enrichment.
 pub(crate) fn check_enrichment(arn: &str) -> Result<(), Error> {
-    match parts(arn).0 == "lambda" || is_web(arn) {
+    match Arn::parts(arn).service == "lambda" || is_web(arn) {
         true => Ok(()),
         false => Err(invalid(format!(
             "{arn} cannot enrich events. Hearth has functions, API destinations and APIs as enrichments."
@@ -60,24 +50,15 @@ pub(crate) fn check_enrichment(arn: &str) -> Result<(), Error> {
 /// Checks that Hearth can call the target of a pipe.
 pub(crate) fn check(settings: &Settings) -> Result<(), Error> {
     let arn = settings.target.as_str();
-    let known = [
-        "lambda",
-        "sqs",
-        "sns",
-        "kinesis",
-        "logs",
-        "events",
-        "execute-api",
-    ];
-    if !known.contains(&parts(arn).0) {
+    if !is_web(arn) && Target::new(arn).kind().is_err() {
         return Err(invalid(format!(
             "{arn} cannot be the target of a pipe. Hearth has functions, queues, topics, buses, Kinesis \
-             streams, log groups, API destinations and APIs as targets."
+             and Firehose streams, log groups, API destinations and APIs as targets."
         )));
     }
     let parameters = settings.target_parameters.as_ref();
     let has_key = parameters.is_some_and(|all| all.kinesis_stream_parameters.is_some());
-    match parts(arn).0 == "kinesis" && !has_key {
+    match Arn::parts(arn).service == "kinesis" && !has_key {
         true => Err(invalid("A Kinesis stream needs a PartitionKey.")),
         false => Ok(()),
     }
@@ -95,11 +76,9 @@ pub(crate) fn array<'a>(inputs: impl Iterator<Item = &'a str>) -> String {
 
 /// Invokes a function and returns its answer, JSON.
 pub(crate) async fn invoke(cx: &Context, arn: &str, payload: String) -> Result<Value, Failure> {
-    let input = json!({ "FunctionName": arn, "Payload": payload });
-    let answer = cx.call("lambda", "Invoke", input).await?;
-    let payload = answer.get("Payload").map(text).unwrap_or_default();
-    let payload = hearth_core::json::from_str(&payload).unwrap_or_default();
-    match answer.get("FunctionError") {
+    let response = cx.send(&Invoke::new(arn, &payload)).await?;
+    let payload = hearth_core::json::from_str(&response.payload).unwrap_or_default();
+    match response.function_error {
         None => Ok(payload),
         Some(_) => Err(Failure::new("FunctionError", payload.to_string(), 400)),
     }
@@ -112,7 +91,9 @@ pub(crate) async fn request(
     parameters: Option<HttpParameters>,
     sent: &Sent,
 ) -> Result<Value, Failure> {
-    let (service, resource) = parts(arn);
+    let Arn {
+        service, resource, ..
+    } = Arn::parts(arn);
     let parameters = parameters.map(|parameters| parameters.of(&decoded(&sent.event)));
     let answer = match service {
         "execute-api" => {
@@ -137,17 +118,6 @@ pub(crate) fn http(parameters: Option<&impl serde::Serialize>) -> Option<HttpPar
     serde_json::from_value(serde_json::to_value(parameters?).ok()?).ok()
 }
 
-/// An operation that takes many entries.
-struct Batch {
-    service: &'static str,
-    operation: &'static str,
-    /// The members besides the entries.
-    input: Value,
-    /// The member with the entries.
-    list: &'static str,
-    most: usize,
-}
-
 /// Sends events to the target of a pipe. Returns those that the target did not take.
 pub(crate) async fn send(
     cx: &Context,
@@ -155,18 +125,29 @@ pub(crate) async fn send(
     events: &[Sent],
 ) -> Result<Failed, Failure> {
     let arn = facts.settings.target.as_str();
-    if parts(arn).0 == "lambda" {
+    if is_web(arn) {
+        return to_web(cx, facts.settings, events).await.map(Failed::Places);
+    }
+    let target = Target::new(arn);
+    let kind = target.kind()?;
+    if kind == TargetKind::Function {
         return to_function(cx, facts.settings, events).await;
     }
-    let failed = match is_web(arn) {
-        true => to_web(cx, facts.settings, events).await?,
-        false => {
-            let batch = batch(cx, facts).await?;
-            let entries = events.iter().enumerate();
-            let entries = entries.map(|(place, event)| entry(batch.service, facts, (place, event)));
-            put(cx, &batch, &entries.collect::<Vec<_>>()).await?
-        }
-    };
+    let options: Vec<_> = events
+        .iter()
+        .map(|sent| options(kind, facts, sent))
+        .collect();
+    let messages = events
+        .iter()
+        .zip(&options)
+        .map(|(sent, options)| TargetMessage {
+            key: options.key.as_deref(),
+            deduplication_id: options.deduplication_id.as_deref(),
+            unix_ms: options.unix_ms,
+            envelope: options.envelope.clone(),
+            ..TargetMessage::new(&sent.input)
+        });
+    let failed = target.send_all(cx, &messages.collect::<Vec<_>>()).await?;
     Ok(Failed::Places(failed))
 }
 
@@ -198,8 +179,9 @@ async fn to_function(
     let own = all.and_then(|all| all.lambda_function_parameters.as_ref());
     let kind = own.and_then(|own| own.invocation_type.as_deref());
     if kind == Some("FIRE_AND_FORGET") {
-        let input = json!({"FunctionName": arn, "InvocationType": "Event", "Payload": payload});
-        cx.call("lambda", "Invoke", input).await?;
+        Target::new(arn)
+            .send(cx, TargetMessage::new(&payload))
+            .await?;
         return Ok(Failed::Places(Vec::new()));
     }
     let answer = invoke(cx, arn, payload).await?;
@@ -208,182 +190,54 @@ async fn to_function(
     Ok(Failed::Ids(ids.collect()))
 }
 
-/// Returns the operation that takes entries for the target of a pipe.
-async fn batch(cx: &Context, facts: &Facts<'_>) -> Result<Batch, Failure> {
-    let arn = facts.settings.target.as_str();
-    let (service, resource) = parts(arn);
-    let (service, operation, input, list, most) = match service {
-        "sqs" => {
-            let account = Arn::parts(arn).account;
-            let url = format!("{}/{account}/{resource}", cx.asked.origin);
-            let input = json!({ "QueueUrl": url });
-            ("sqs", "SendMessageBatch", input, "Entries", 10)
-        }
-        "sns" => {
-            let input = json!({ "TopicArn": arn });
-            let list = "PublishBatchRequestEntries";
-            ("sns", "PublishBatch", input, list, 10)
-        }
-        "kinesis" => {
-            let input = json!({ "StreamName": resource.trim_start_matches("stream/") });
-            ("kinesis", "PutRecords", input, "Records", 500)
-        }
-        "logs" => {
-            let input = log_stream(cx, facts, resource).await?;
-            ("logs", "PutLogEvents", input, "logEvents", 10_000)
-        }
-        _ => ("events", "PutEvents", json!({}), "Entries", 10),
-    };
-    Ok(Batch {
-        service,
-        operation,
-        input,
-        list,
-        most,
-    })
+/// The members of a [`TargetMessage`] that a pipe's target parameters set.
+#[derive(Default)]
+struct MessageOptions {
+    key: Option<String>,
+    deduplication_id: Option<String>,
+    unix_ms: Option<u64>,
+    envelope: BusEvent,
 }
 
-/// Makes the log stream of a pipe, and returns the members that name it.
-async fn log_stream(cx: &Context, facts: &Facts<'_>, resource: &str) -> Result<Value, Failure> {
-    let group = resource.trim_start_matches("log-group:");
-    let all = facts.settings.target_parameters.as_ref();
-    let own = all.and_then(|all| all.cloud_watch_logs_parameters.as_ref());
-    let named = own.and_then(|own| own.log_stream_name.as_deref());
-    let stream = named.unwrap_or_else(|| facts.pipe.name());
-    let place = json!({"logGroupName": group.trim_end_matches(":*"), "logStreamName": stream});
-    match cx.call("logs", "CreateLogStream", place.clone()).await {
-        Err(failure) if !failure.is_taken() => Err(failure),
-        _ => Ok(place),
-    }
-}
-
-/// Returns the entry of one event for a service.
-fn entry(service: &str, facts: &Facts<'_>, (place, sent): (usize, &Sent)) -> Value {
+/// Evaluates the target parameters for one event.
+fn options(kind: TargetKind, facts: &Facts<'_>, sent: &Sent) -> MessageOptions {
     let event = decoded(&sent.event);
+    let value = |parameter: Option<String>| setting(parameter.as_ref(), &event);
     let all = facts.settings.target_parameters.clone().unwrap_or_default();
-    let input = &sent.input;
-    let mut entry = Map::new();
-    let mut put = |name: &str, value: Option<String>| {
-        if let Some(value) = value {
-            entry.insert(name.to_owned(), value.into());
-        }
-    };
-    match service {
-        "sqs" => {
+    let mut options = MessageOptions::default();
+    match kind {
+        TargetKind::Queue => {
             let own = all.sqs_queue_parameters.unwrap_or_default();
-            put("Id", Some(place.to_string()));
-            put("MessageBody", Some(input.clone()));
-            let (group, id) = (own.message_group_id, own.message_deduplication_id);
-            put("MessageGroupId", setting(group.as_ref(), &event));
-            put("MessageDeduplicationId", setting(id.as_ref(), &event));
+            options.key = value(own.message_group_id);
+            options.deduplication_id = value(own.message_deduplication_id);
         }
-        "sns" => {
-            put("Id", Some(place.to_string()));
-            put("Message", Some(input.clone()));
-        }
-        "kinesis" => {
-            let own = all.kinesis_stream_parameters.unwrap_or_default();
-            put("Data", Some(STANDARD.encode(input)));
-            put("PartitionKey", setting(own.partition_key.as_ref(), &event));
-        }
-        "logs" => {
-            let own = all.cloud_watch_logs_parameters.unwrap_or_default();
-            let at = setting(own.timestamp.as_ref(), &event).and_then(|at| at.parse().ok());
-            let at: u64 = at.unwrap_or(facts.unix_ms);
-            return json!({"timestamp": at, "message": input});
-        }
-        _ => {
-            let own = all.event_bridge_event_bus_parameters.unwrap_or_default();
-            let from = format!("Event from aws:{}", parts(&facts.settings.source).0);
-            let pipe = format!("Pipe {}", facts.pipe.name());
-            let kind = setting(own.detail_type.as_ref(), &event);
-            let source = setting(own.source.as_ref(), &event);
-            put("EventBusName", Some(facts.settings.target.clone()));
-            put("DetailType", kind.or(Some(from)));
-            put("Source", source.or(Some(pipe)));
-            put("Detail", Some(input.clone()));
-            put("Time", setting(own.time.as_ref(), &event));
-            let resources = own.resources.unwrap_or_default();
-            let resources = resources
-                .iter()
-                .filter_map(|one| setting(Some(one), &event));
-            entry.insert("Resources".to_owned(), resources.collect());
-        }
-    }
-    entry.into()
-}
-
-/// Sends entries in as many requests as needed. Returns the places of those that were not taken.
-/// After a failed request no more are sent, so that events keep their order.
-async fn put(cx: &Context, batch: &Batch, entries: &[Value]) -> Result<Vec<usize>, Failure> {
-    let (mut begin, mut failed) = (0, Vec::new());
-    while begin < entries.len() {
-        let mut bytes = 0;
-        let fitting = entries[begin..]
-            .iter()
-            .take(batch.most)
-            .take_while(|entry| {
-                bytes += entry.to_string().len();
-                bytes <= BATCH_BYTES
-            });
-        let end = begin + fitting.count().max(1);
-        let mut input = batch.input.clone();
-        input[batch.list] = entries[begin..end].into();
-        match cx.call(batch.service, batch.operation, input).await {
-            Ok(answer) => failed.extend(not_taken(&answer, begin)),
-            Err(failure) if begin == 0 => return Err(failure),
-            Err(_) => {
-                failed.extend(begin..entries.len());
-                break;
-            }
-        }
-        begin = end;
-    }
-    Ok(failed)
-}
-
-/// Returns the places of the entries that an answer reports as failed. Queues and topics name their
-/// ids, buses and streams answer for each entry.
-fn not_taken(answer: &Map<String, Value>, begin: usize) -> Vec<usize> {
-    let list = |name: &str| {
-        answer
-            .get(name)
-            .and_then(Value::as_array)
-            .into_iter()
-            .flatten()
-    };
-    let ids = list("Failed").filter_map(|one| one["Id"].as_str()?.parse().ok());
-    let each = list("Entries").chain(list("Records")).enumerate();
-    let places = each.filter(|(_, one)| one["ErrorCode"].is_string());
-    ids.chain(places.map(|(place, _)| begin + place)).collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn entries_that_failed_are_found_in_all_answers() {
-        for (answer, wanted) in [
-            (
-                json!({"Failed": [{"Id": "12"}], "Successful": []}),
-                vec![12],
-            ),
-            (
-                json!({"Entries": [{"EventId": "e"}, {"ErrorCode": "InternalFailure"}]}),
-                vec![11],
-            ),
-            (
-                json!({"Records": [{"ErrorCode": "X"}, {"ErrorCode": null}]}),
-                vec![10],
-            ),
-            (json!({}), vec![]),
-        ] {
-            assert_eq!(
-                not_taken(answer.as_object().unwrap(), 10),
-                wanted,
-                "{answer}"
+        TargetKind::KinesisStream => {
+            options.key = value(
+                all.kinesis_stream_parameters
+                    .and_then(|own| own.partition_key),
             );
         }
+        TargetKind::LogGroup => {
+            let own = all.cloud_watch_logs_parameters.unwrap_or_default();
+            options.key = own
+                .log_stream_name
+                .or_else(|| Some(facts.pipe.name().to_owned()));
+            options.unix_ms = value(own.timestamp).and_then(|at| at.parse().ok());
+        }
+        TargetKind::Bus => {
+            let own = all.event_bridge_event_bus_parameters.unwrap_or_default();
+            let service = Arn::parts(&facts.settings.source).service;
+            let resources = own.resources.into_iter().flatten();
+            options.envelope = BusEvent {
+                source: value(own.source).unwrap_or_else(|| format!("Pipe {}", facts.pipe.name())),
+                detail_type: value(own.detail_type)
+                    .unwrap_or_else(|| format!("Event from aws:{service}")),
+                resources: resources.filter_map(|one| value(Some(one))).collect(),
+                time: value(own.time).map(EventTime::Text),
+                ..BusEvent::default()
+            };
+        }
+        TargetKind::Function | TargetKind::Topic | TargetKind::FirehoseStream => {}
     }
+    options
 }

@@ -61,7 +61,7 @@ fn fake(name: &str, operation: &'static str, seen: &Seen) -> Service {
                     None => {
                         let entries = input["Entries"].as_array().unwrap().iter();
                         let bad = entries.filter(|one| one.to_string().contains("bad"));
-                        json!({"Failed": bad.map(|one| json!({"Id": one["Id"]})).collect::<Value>()})
+                        json!({"FailedEntryCount": 0, "Failed": bad.map(|one| json!({"Id": one["Id"]})).collect::<Value>()})
                     }
                 };
                 seen.lock().unwrap().push(input);

@@ -8,6 +8,7 @@ use futures::stream::{self, TryStreamExt as _};
 use hearth_core::Arn;
 use hearth_core::store::Body;
 use hearth_kit::deliveries::{Attempt, Delivering, Delivery, Outcome};
+use hearth_kit::requests::{GetQueueAttributes, GetTopicAttributes, Invoke};
 use hearth_kit::{Context, Error, Failure, Target, TargetMessage};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -182,25 +183,15 @@ async fn send(
     let bucket = crate::arn(&details.bucket);
     if let Some(arn) = Arn::parse(target) {
         let mut message = TargetMessage::new(payload);
-        if arn.service == "sns" {
-            message = message.with("Subject", "Amazon S3 Notification");
-        } else if arn.service == "sqs" && !details.trace.is_empty() {
-            let header = json!({ "DataType": "String", "StringValue": details.trace });
-            message = message.with(
-                "MessageSystemAttributes",
-                json!({ "AWSTraceHeader": header }),
-            );
+        match arn.service {
+            "sns" => message.subject = Some("Amazon S3 Notification"),
+            _ => message.trace_header = Some(&*details.trace).filter(|trace| !trace.is_empty()),
         }
         return Target::new(target).send_as(&cx, S3, &bucket, message).await;
     }
-    let entry: Value = hearth_core::json::from_slice(payload).unwrap_or_default();
-    let (cx, input) = (cx.of_service(S3, &bucket), json!({ "Entries": [entry] }));
-    let answer = cx.call(EVENT_BRIDGE, "PutEvents", input).await?;
-    let refused = answer.get("Entries").and_then(|entries| entries.get(0));
-    match refused.and_then(|entry| entry.get("ErrorCode")?.as_str()) {
-        Some(code) => Err(Failure::new(code, "EventBridge refused the event.", 400)),
-        None => Ok(()),
-    }
+    let event = hearth_core::json::from_slice(payload)
+        .map_err(|_| Failure::new("InvalidArgument", "The stored event is invalid.", 400))?;
+    cx.of_service(S3, &bucket).put_event(event).await
 }
 
 /// Returns the context in which S3 reads a bucket for its events.
@@ -218,15 +209,18 @@ pub(crate) async fn exists(cx: &Context, target: &str) -> bool {
     let owner = cx.service_linked(S3, actions, target);
     let found = match Arn::parts(target).service {
         "sqs" => {
-            let input = json!({ "QueueUrl": Target::new(target).queue_url() });
-            owner.call("sqs", "GetQueueAttributes", input).await
+            let request = GetQueueAttributes {
+                queue_url: &Target::new(target).queue_url(),
+                attribute_names: &[],
+            };
+            owner.send(&request).await.map(drop)
         }
-        _ => {
-            let input = json!({ "TopicArn": target });
-            owner.call("sns", "GetTopicAttributes", input).await
-        }
+        _ => owner
+            .send(&GetTopicAttributes { topic_arn: target })
+            .await
+            .map(drop),
     };
-    found.map_or_else(|failure| !failure.is_missing(), |_| true)
+    found.map_or_else(|failure| !failure.is_missing(), |()| true)
 }
 
 /// Tries a new target. Queues and topics get a test event, and functions are asked alone. The error
@@ -234,9 +228,8 @@ pub(crate) async fn exists(cx: &Context, target: &str) -> bool {
 pub(crate) async fn test(cx: &Context, bucket: &str, target: &str) -> Result<(), Failure> {
     Target::new(target).check_configurer(cx)?;
     if Arn::parts(target).service == "lambda" {
-        let input = json!({ "FunctionName": target, "InvocationType": "DryRun" });
         let service = cx.of_service(S3, &crate::arn(bucket));
-        return match service.call("lambda", "Invoke", input).await {
+        return match service.send(&Invoke::dry_run(target)).await {
             Err(failure) if failure.status == 403 || failure.is_missing() => Err(failure),
             // A function that cannot run yet gets its events later.
             Ok(_) | Err(_) => Ok(()),

@@ -48,7 +48,10 @@ fn target(name: &str, operation: &'static str, taken: Taken) -> Service {
                 return Err(Error::service_unavailable("Later."));
             }
             taken.push(text.parse().unwrap());
-            Ok(Answer::default())
+            Ok(Answer {
+                json: r#"{"MessageId": "m", "FailedEntryCount": 0}"#.into(),
+                payload: None,
+            })
         })
     })
 }

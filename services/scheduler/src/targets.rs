@@ -1,10 +1,9 @@
 //! Targets: the operation that a schedule calls, and its input.
 //! Source: "Managing targets" of EventBridge Scheduler's user guide.
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
-use hearth_kit::Context;
-use serde_json::{Value, json};
+use hearth_core::Arn;
+use hearth_kit::{Context, Failure, TargetKind, TargetMessage};
+use serde_json::Value;
 
 use crate::model::{RetryPolicy, Target};
 
@@ -25,11 +24,10 @@ const RENAMED: [(&str, &str); 4] = [
 const OUTSIDE: [&str; 3] = ["dynamodb", "kinesis", "sqs"];
 
 /// An operation with its input.
-#[derive(Debug, PartialEq)]
-pub(crate) struct Call {
-    pub(crate) service: String,
-    pub(crate) operation: String,
-    pub(crate) input: Value,
+struct Call {
+    service: String,
+    operation: String,
+    input: Value,
 }
 
 /// Returns the policy for retries with its defaults: age in seconds, and number.
@@ -58,7 +56,11 @@ pub(crate) fn shown(target: Target) -> Target {
 /// # Errors
 /// The reason why not.
 pub(crate) fn check(cx: &Context, target: &Target) -> Result<(), String> {
-    let call = call(target, target.input.as_deref().unwrap_or("{}"))?;
+    let (arn, input) = (arn(target), target.input.as_deref().unwrap_or("{}"));
+    let Some(named) = arn.strip_prefix(UNIVERSAL) else {
+        return message(target, input).map(drop);
+    };
+    let call = universal(named, input)?;
     let (service, operation) = (&*call.service, &*call.operation);
     let is_known =
         cx.platform.operation(service, operation).is_some() || OUTSIDE.contains(&service);
@@ -70,75 +72,70 @@ pub(crate) fn check(cx: &Context, target: &Target) -> Result<(), String> {
     }
 }
 
-/// Returns the call of a target with an input.
+fn arn(target: &Target) -> &str {
+    target.arn.as_deref().unwrap_or_default()
+}
+
+/// Sends an input to a target in the context of the schedule's role.
 ///
 /// # Errors
-/// The target names no operation, or the input is not what the operation takes.
-pub(crate) fn call(target: &Target, input: &str) -> Result<Call, String> {
-    let arn = target.arn.as_deref().unwrap_or_default();
-    if let Some(named) = arn.strip_prefix(UNIVERSAL) {
-        return universal(named, input);
-    }
-    let parts: Vec<&str> = arn.splitn(6, ':').collect();
-    let [_, _, service, _, account, resource] = parts[..] else {
-        return Err("Provided Arn is not in correct format.".to_owned());
+/// Those of the target, or `ValidationException` if the target cannot accept the input.
+pub(crate) async fn send(role: &Context, target: &Target, input: &str) -> Result<(), Failure> {
+    let invalid = |text| Failure::new("ValidationException", text, 400);
+    let Some(named) = arn(target).strip_prefix(UNIVERSAL) else {
+        let message = message(target, input).map_err(invalid)?;
+        return hearth_kit::Target::new(arn(target))
+            .send(role, message)
+            .await;
     };
+    let call = universal(named, input).map_err(invalid)?;
+    let output = role
+        .call(&call.service, &call.operation, call.input)
+        .await?;
+    match output.get("FailedEntryCount").and_then(Value::as_u64) {
+        Some(1..) => Err(Failure::new(
+            "InternalFailure",
+            "The bus did not accept the event.",
+            500,
+        )),
+        _ => Ok(()),
+    }
+}
+
+/// Returns the message for a templated target, or the reason why the target cannot accept the input.
+fn message<'a>(target: &'a Target, input: &'a str) -> Result<TargetMessage<'a>, String> {
+    let parts = Arn::parse(arn(target)).ok_or("Provided Arn is not in correct format.")?;
     let is_json = || hearth_core::json::from_str::<Value>(input).is_ok();
-    if matches!(service, "lambda" | "events" | "states") && !is_json() {
+    if matches!(parts.service, "lambda" | "events" | "states") && !is_json() {
         return Err("Invalid Input for target: it must be well-formed JSON.".to_owned());
     }
-    let (service, operation, input) = match service {
-        "lambda" => {
-            let input = json!({"FunctionName": arn, "InvocationType": "Event", "Payload": input});
-            ("lambda", "Invoke", input)
-        }
-        "sqs" => {
-            let url = format!("http://sqs/{account}/{resource}");
-            let mut message = json!({"QueueUrl": url, "MessageBody": input});
+    let mut message = TargetMessage::new(input);
+    match hearth_kit::Target::new(arn(target)).kind() {
+        Ok(TargetKind::Function | TargetKind::Topic | TargetKind::FirehoseStream) => {}
+        Ok(TargetKind::Queue) => {
             let parameters = target.sqs_parameters.as_ref();
-            if let Some(group) = parameters.and_then(|one| one.message_group_id.as_ref()) {
-                message["MessageGroupId"] = group.as_str().into();
-            }
-            ("sqs", "SendMessage", message)
+            message.key = parameters.and_then(|one| one.message_group_id.as_deref());
         }
-        "sns" => ("sns", "Publish", json!({"TopicArn": arn, "Message": input})),
-        "events" => {
+        Ok(TargetKind::Bus) => {
             let parameters = target.event_bridge_parameters.clone();
             let parameters =
                 parameters.ok_or("EventBridgeParameters are required for this target.")?;
-            let entry = json!({
-                "EventBusName": arn,
-                "DetailType": parameters.detail_type,
-                "Source": parameters.source,
-                "Detail": input,
-            });
-            ("events", "PutEvents", json!({"Entries": [entry]}))
+            message.envelope.source = parameters.source.unwrap_or_default();
+            message.envelope.detail_type = parameters.detail_type.unwrap_or_default();
         }
-        "kinesis" => {
-            let parameters = target.kinesis_parameters.clone();
+        Ok(TargetKind::KinesisStream) => {
+            let parameters = target.kinesis_parameters.as_ref();
             let parameters = parameters.ok_or("KinesisParameters are required for this target.")?;
-            let record = json!({
-                "StreamName": resource.trim_start_matches("stream/"),
-                "Data": STANDARD.encode(input),
-                "PartitionKey": parameters.partition_key,
-            });
-            ("kinesis", "PutRecord", record)
+            message.key = parameters.partition_key.as_deref();
         }
-        "states" => {
-            let execution = json!({"stateMachineArn": arn, "input": input});
-            ("stepfunctions", "StartExecution", execution)
-        }
-        other => {
+        Ok(TargetKind::LogGroup) | Err(_) => {
+            let service = parts.service;
             return Err(format!(
-                "Hearth does not have targets of the service {other}."
+                "Hearth does not have targets of the service {service}."
             ));
         }
-    };
-    Ok(Call {
-        service: service.to_owned(),
-        operation: operation.to_owned(),
-        input,
-    })
+    }
+    Ok(message)
 }
 
 /// Returns the call of an ARN such as `arn:aws:scheduler:::aws-sdk:sqs:createQueue`.
@@ -172,45 +169,27 @@ mod tests {
     }
 
     #[test]
-    fn a_target_is_an_operation_with_an_input() {
+    fn a_universal_target_names_an_operation() {
+        let call = universal("eventbridge:putEvents", r#"{"Entries":[]}"#).unwrap();
+        assert_eq!(
+            (&*call.service, &*call.operation, call.input),
+            ("events", "PutEvents", serde_json::json!({"Entries": []}))
+        );
+        assert!(universal("sqs", "{}").is_err());
+        assert!(universal("sqs:sendMessage", "[]").is_err());
+    }
+
+    #[test]
+    fn a_templated_target_must_accept_the_input() {
         let function = "arn:aws:lambda:us-east-1:123456789012:function:f";
-        for (arn, input, service, operation, expected) in [
-            (
-                function,
-                "{}",
-                "lambda",
-                "Invoke",
-                json!({"FunctionName": function, "InvocationType": "Event", "Payload": "{}"}),
-            ),
-            (
-                "arn:aws:sqs:us-east-1:123456789012:q",
-                "text",
-                "sqs",
-                "SendMessage",
-                json!({"QueueUrl": "http://sqs/123456789012/q", "MessageBody": "text"}),
-            ),
-            (
-                "arn:aws:scheduler:::aws-sdk:eventbridge:putEvents",
-                r#"{"Entries":[]}"#,
-                "events",
-                "PutEvents",
-                json!({"Entries": []}),
-            ),
+        for (arn, input, is_accepted) in [
+            (function, "{}", true),
+            ("arn:aws:sqs:us-east-1:123456789012:q", "text", true),
+            ("nonsense", "{}", false),
+            (function, "text", false),
+            ("arn:aws:ecs:us-east-1:123456789012:cluster/c", "{}", false),
         ] {
-            let call = call(&target(arn), input).unwrap();
-            assert_eq!(
-                (&*call.service, &*call.operation, call.input),
-                (service, operation, expected)
-            );
-        }
-        for (arn, input) in [
-            ("nonsense", "{}"),
-            (function, "text"),
-            ("arn:aws:scheduler:::aws-sdk:sqs", "{}"),
-            ("arn:aws:scheduler:::aws-sdk:sqs:sendMessage", "[]"),
-            ("arn:aws:ecs:us-east-1:123456789012:cluster/c", "{}"),
-        ] {
-            assert!(call(&target(arn), input).is_err(), "{arn}");
+            assert_eq!(message(&target(arn), input).is_ok(), is_accepted, "{arn}");
         }
     }
 }

@@ -8,9 +8,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use hearth_core::store::Body;
 use hearth_kit::deliveries::{Attempt, Delivering, Delivery, Outcome};
+use hearth_kit::requests::MessageAttribute;
 use hearth_kit::{Context, Error, Failure, TargetMessage, too_many_writers};
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde_json::json;
 use sha2::{Digest as _, Sha256};
 use time::OffsetDateTime;
 
@@ -260,22 +261,7 @@ impl Calling {
     }
 
     async fn call(&self, cx: &Context, name: &str, input: &str) -> Result<(), Failure> {
-        let invalid = |text| Failure::new("ValidationException", text, 400);
-        let call = targets::call(&self.target, input).map_err(invalid)?;
-        let role = self.role(cx, name)?;
-        let answer = role
-            .call(&call.service, &call.operation, call.input)
-            .await?;
-        // A bus answers for each event.
-        let failed = answer.get("FailedEntryCount").and_then(Value::as_u64);
-        match failed.unwrap_or_default() {
-            0 => Ok(()),
-            _ => Err(Failure::new(
-                "InternalFailure",
-                "The bus did not take the event.",
-                500,
-            )),
-        }
+        targets::send(&self.role(cx, name)?, &self.target, input).await
     }
 
     /// Returns the pause before the next call, if there is one.
@@ -318,13 +304,11 @@ impl Calling {
             ("TARGET_ARN", target),
         ];
         let facts = facts.into_iter().filter(|(_, value)| !value.is_empty());
-        let attributes: serde_json::Map<_, _> = facts
-            .map(|(name, value)| {
-                let value = json!({"DataType": "String", "StringValue": value});
-                (name.to_owned(), value)
-            })
-            .collect();
-        let message = TargetMessage::new(input).with("MessageAttributes", attributes);
+        let attribute = |(name, value): (&str, String)| {
+            (name.to_owned(), MessageAttribute::text("String", value))
+        };
+        let mut message = TargetMessage::new(input);
+        message.attributes = facts.map(attribute).collect();
         let sent = match self.role(cx, name) {
             Ok(role) => hearth_kit::Target::new(queue).send(&role, message).await,
             Err(failure) => Err(failure),

@@ -6,15 +6,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use hearth_core::Arn;
 use hearth_core::store::Body;
 use hearth_kit::deliveries::{Attempt, Delivering, Delivery, Outcome};
+use hearth_kit::requests::{Attributes, MessageAttribute};
 use hearth_kit::{Asked, Context, Error, Failure, Target, TargetMessage};
 use http::Request;
 use http::header::{ACCEPT_ENCODING, CONTENT_TYPE, USER_AGENT};
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value, json};
 
-use crate::arn::{self, TopicArn};
+use crate::arn::TopicArn;
 use crate::attributes::ROLE;
 use crate::documents::{Subscription, SubscriptionView, Topic};
 use crate::notice::{Link, Notice, time};
@@ -243,7 +244,7 @@ impl Sending<'_> {
         let own = self.subscription.attributes.get("DeliveryPolicy");
         let own = own.and_then(|text| Retries::of_subscription(text).ok());
         let of_topic = || {
-            let name = hearth_core::Arn::parse(&self.notice.topic_arn)?.resource;
+            let name = Arn::parse(&self.notice.topic_arn)?.resource;
             let view = self.cx.watched::<Topic>(name)?;
             Retries::of_topic(view.topic.attributes.get("DeliveryPolicy")?).ok()
         };
@@ -299,38 +300,30 @@ impl Sending<'_> {
             let text = "A queue takes at most 10 attributes of a message.";
             return Err(Failure::new("InvalidParameter", text, 400));
         }
-        if is_raw && !notice.attributes.is_empty() {
-            message = message.with("MessageAttributes", self.queue_attributes());
+        if is_raw {
+            message.attributes = self.queue_attributes();
         }
         // Queues get the trace only if it is recorded, or if it counts the runs of functions.
         let trace_id = &notice.trace_id;
         if trace_id.contains("Sampled=1") || trace_id.contains("Lineage=") {
-            let header = json!({"DataType": "String", "StringValue": notice.trace_id});
-            message = message.with("MessageSystemAttributes", json!({"AWSTraceHeader": header}));
+            message.trace_header = Some(trace_id);
         }
         if notice.fifo.is_some() == queue_arn.ends_with(".fifo") {
             message.key = notice.group_id.as_deref();
-            if let Some(fifo) = &notice.fifo {
-                message = message.with("MessageDeduplicationId", json!(fifo.deduplication_id));
-            }
+            message.deduplication_id = notice.fifo.as_ref().map(|fifo| &*fifo.deduplication_id);
         }
         self.send_to(queue_arn, message).await
     }
 
-    fn queue_attributes(&self) -> Value {
-        let all = self.notice.attributes.iter();
-        let all = all.map(|(name, one)| {
-            let field = if one.is_binary() {
-                "BinaryValue"
-            } else {
-                "StringValue"
-            };
-            (
-                name.clone(),
-                json!({"DataType": one.kind, field: one.value}),
-            )
+    fn queue_attributes(&self) -> Attributes {
+        let all = self.notice.attributes.iter().map(|(name, one)| {
+            let mut attribute = MessageAttribute::text(&one.kind, &one.value);
+            if one.is_binary() {
+                attribute.binary_value = attribute.string_value.take();
+            }
+            (name.clone(), attribute)
         });
-        Value::Object(all.collect::<Map<_, _>>())
+        all.collect()
     }
 
     /// Sends the message to a web server.

@@ -45,7 +45,10 @@ fn fake(name: &str, operation: &'static str, seen: &Seen) -> Service {
                 return Err(Error::new(codes::RESOURCE_NOT_FOUND, "gone"));
             }
             seen.lock().unwrap().push(input);
-            Answer::of(&())
+            Ok(Answer {
+                json: r#"{"MessageId": "m"}"#.into(),
+                payload: None,
+            })
         })
     })
 }

@@ -9,20 +9,17 @@ mod server;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use hearth_aws_protocol::ApiError;
 use hearth_core::events::document::{BUS_SOURCE, DeadLetter, bus_detail_type};
 use hearth_core::events::retry::Condition;
-use hearth_core::ids::UnixMs;
+use hearth_kit::requests::{BusEvent, EventTime, MessageAttribute};
+use hearth_kit::{Failure, Memory, TargetMessage};
 use hearth_node::Seams;
 use hearth_node::clock::ManualClock;
 use hearth_node::config::{HumanDuration, Secret};
 use hearth_node::random::SeededRandom;
 
 use self::server::{KEY_ID, NOW_MS, SECRET, Server};
-use crate::{
-    BusEvent, EndpointOptions, Own, OwnCaller, Sender, Service, ServiceError, Services,
-    ServicesOptions,
-};
+use crate::{EndpointOptions, Sender, Service, ServiceError, Services, ServicesOptions};
 
 const QUEUE: &str = "arn:aws:sqs:eu-west-1:123456789012:ended";
 const TOPIC: &str = "arn:aws:sns:eu-west-1:123456789012:ended";
@@ -37,13 +34,18 @@ const ALL: [Service; 4] = [
     Service::Sqs,
 ];
 
-const SENDER: Sender<'_> = Sender {
-    account: "123456789012",
-    role: "arn:aws:iam::123456789012:role/r",
-    function: "f",
-    token: &|| Some("to.k.en".to_owned()),
-    trace: "",
-};
+const ACCOUNT: &str = "123456789012";
+
+/// Returns a function whose role may do everything, in a cluster without services.
+fn sender() -> Sender<'static> {
+    Sender {
+        account: ACCOUNT,
+        role: "arn:aws:iam::123456789012:role/r",
+        function: "f",
+        token: Box::new(|| Some("to.k.en".to_owned())),
+        session: Ok(Memory::new(0).context(&ACCOUNT.parse().unwrap())),
+    }
+}
 
 /// Returns the options for all services at one server, with a key. The timeout is an argument,
 /// because tests of silence need a short one.
@@ -74,50 +76,43 @@ fn seams() -> Seams {
 }
 
 fn services_with(options: &ServicesOptions) -> Services {
-    let services = Services::new(options, "eu-west-1", SENDER.account, &seams()).unwrap();
-    services.set_own(Arc::new(Gateway));
-    services
-}
-
-/// A gateway without services, whose roles may do everything.
-#[derive(Debug)]
-struct Gateway;
-
-#[async_trait::async_trait]
-impl Own for Gateway {
-    fn has(&self, _: &str) -> bool {
-        false
-    }
-
-    async fn authorize(&self, _: &OwnCaller, _: &str, _: &str) -> Result<(), ApiError> {
-        Ok(())
-    }
-
-    async fn answer(&self, _: &OwnCaller, _: http::Request<Bytes>) -> http::Response<Bytes> {
-        unreachable!("it has no service")
-    }
+    Services::new(options, "eu-west-1", ACCOUNT, &seams()).unwrap()
 }
 
 #[tokio::test]
-async fn nothing_is_sent_without_a_gateway_that_authorizes_it() {
-    let mut options = ServicesOptions::default();
-    options.s3.url = "http://127.0.0.1:1".to_owned();
-    let services = Services::new(&options, "eu-west-1", SENDER.account, &seams()).unwrap();
-    let error = services
-        .put_object(&SENDER, BUCKET, "k", Bytes::new())
+async fn nothing_is_sent_without_a_session_of_the_role() {
+    let server = Server::start([]).await;
+    let sender = Sender {
+        session: Err(Failure::new("AccessDeniedException", "No trust.", 403)),
+        ..sender()
+    };
+    for services in [
+        services(&server),
+        services_with(&ServicesOptions::default()),
+    ] {
+        for arn in [QUEUE, TOPIC, BUS] {
+            let error = services.send(&sender, arn, &TargetMessage::new("{}")).await;
+            assert!(error.unwrap_err().is_denial(), "{arn}");
+        }
+    }
+    let error = services(&server)
+        .put_object(&sender, BUCKET, "k", Bytes::new())
         .await;
-    assert!(matches!(
-        error,
-        Err(ServiceError::Refused { status: 503, .. })
-    ));
+    assert!(error.unwrap_err().is_denial());
+    assert!(server.seen().is_empty());
 }
 
 fn services(server: &Server) -> Services {
     services_with(&options(server, HumanDuration::from_secs(30)))
 }
 
-fn dead_letter() -> DeadLetter {
-    DeadLetter::new("8ea123e4", 429, "Rate & more")
+fn dead_letter() -> TargetMessage<'static> {
+    let mut message = TargetMessage::new("{\"a\": 1}");
+    for attribute in DeadLetter::new("8ea123e4", 429, "Rate & more").attributes() {
+        let value = MessageAttribute::text(attribute.data_type, attribute.value);
+        message.attributes.insert(attribute.name.to_owned(), value);
+    }
+    message
 }
 
 /// Sends one typical request to a service.
@@ -127,32 +122,23 @@ async fn tell(services: &Services, service: Service) -> Result<(), ServiceError>
             unreachable!("it is told nothing")
         }
         Service::EventBridge => {
-            let event = BusEvent {
-                source: BUS_SOURCE,
-                detail_type: bus_detail_type(Condition::Success),
-                detail: r#"{"version":"1.0"}"#,
-                resources: &[BUS, FUNCTION],
-                time: UnixMs(NOW_MS),
+            let mut message = TargetMessage::new(r#"{"version":"1.0"}"#);
+            message.envelope = BusEvent {
+                source: BUS_SOURCE.to_owned(),
+                detail_type: bus_detail_type(Condition::Success).to_owned(),
+                resources: vec![BUS.to_owned(), FUNCTION.to_owned()],
+                time: Some(EventTime::Seconds(NOW_MS / 1_000)),
+                ..BusEvent::default()
             };
-            services.put_event(&SENDER, BUS, event).await
+            services.send(&sender(), BUS, &message).await
         }
         Service::S3 => {
             let body = Bytes::from_static(br#"{"version":"1.0"}"#);
             services
-                .put_object(&SENDER, BUCKET, "f/1 $.json", body)
+                .put_object(&sender(), BUCKET, "f/1 $.json", body)
                 .await
         }
-        Service::Sns => {
-            let attributes = dead_letter().attributes();
-            services
-                .publish(&SENDER, TOPIC, "{\"a\": 1}", &attributes)
-                .await
-        }
-        Service::Sqs => {
-            let attributes = dead_letter().attributes();
-            services
-                .send_to_queue(&SENDER, QUEUE, "{\"a\": 1}", &attributes)
-                .await
-        }
+        Service::Sns => services.send(&sender(), TOPIC, &dead_letter()).await,
+        Service::Sqs => services.send(&sender(), QUEUE, &dead_letter()).await,
     }
 }

@@ -66,7 +66,8 @@ async fn urls_of_queues_are_remembered_until_the_queue_is_deleted() {
     ];
     let server = Server::start(script).await;
     let services = services(&server);
-    let send = || services.send_to_queue(&SENDER, QUEUE, "{}", &[]);
+    let (sender, message) = (sender(), TargetMessage::new("{}"));
+    let send = || services.send(&sender, QUEUE, &message);
     for _ in 0..3 {
         send().await.unwrap();
     }
@@ -105,7 +106,7 @@ async fn a_topic_is_sent_a_form() {
         "{text}"
     );
     assert!(
-        text.ends_with("&MessageAttributes.entry.3.Name=ErrorMessage&MessageAttributes.entry.3.Value.DataType=String&MessageAttributes.entry.3.Value.StringValue=Rate%20%26%20more"),
+        text.contains("&MessageAttributes.entry.2.Name=ErrorMessage&MessageAttributes.entry.2.Value.DataType=String&MessageAttributes.entry.2.Value.StringValue=Rate%20%26%20more&"),
         "{text}"
     );
 }
@@ -121,7 +122,7 @@ async fn an_object_is_put_at_its_path_whatever_its_key() {
     for (key, path) in keys {
         let body = Bytes::from_static(b"{}");
         services_at
-            .put_object(&SENDER, BUCKET, key, body)
+            .put_object(&sender(), BUCKET, key, body)
             .await
             .unwrap();
         let seen = server.seen();
@@ -269,7 +270,8 @@ async fn an_empty_queue_may_say_so_in_any_form() {
     let server = Server::start(script).await;
     let services = services(&server);
     for _ in 0..3 {
-        let received = services.receive_from_queue(&SENDER, QUEUE, (10, Duration::ZERO));
+        let sender = sender();
+        let received = services.receive_from_queue(&sender, QUEUE, (10, Duration::ZERO));
         assert!(received.await.unwrap().is_empty());
     }
 }
@@ -289,7 +291,7 @@ async fn messages_are_taken_off_though_others_stay() {
     let numbers: Vec<String> = (0..12).map(|n| n.to_string()).collect();
     let handles: Vec<&str> = numbers.iter().map(String::as_str).collect();
     let deleted = services(&server)
-        .delete_from_queue(&SENDER, QUEUE, &handles)
+        .delete_from_queue(&sender(), QUEUE, &handles)
         .await;
     assert!(
         matches!(&deleted, Err(ServiceError::Refused { code, .. }) if code == "InvalidAddress"),

@@ -88,8 +88,8 @@ async fn nothing_is_sent_for_a_role_without_identity_or_permission() {
     );
     assert_eq!(server.seen().len(), 1);
     let foreign = Sender {
-        token: &|| None,
-        ..SENDER
+        token: Box::new(|| None),
+        ..sender()
     };
     let error = services.put_object(&foreign, BUCKET, "k", Bytes::new());
     let error = error.await.unwrap_err();
@@ -106,8 +106,8 @@ async fn credentials_are_those_of_one_account() {
     // of that role.
     let foreign = Sender {
         account: "210987654321",
-        token: &|| None,
-        ..SENDER
+        token: Box::new(|| None),
+        ..sender()
     };
     let error = services.put_object(&foreign, BUCKET, "k", Bytes::new());
     let error = error.await.unwrap_err();
@@ -119,17 +119,21 @@ async fn resources_of_another_account_need_credentials_of_the_role() {
     let server = Server::start([]).await;
     let foreign = Sender {
         account: "210987654321",
-        ..SENDER
+        ..sender()
     };
     let shared = services(&server);
-    let error = shared.send_to_queue(&foreign, QUEUE, "{}", &[]).await;
+    let error = shared
+        .send_to_queue(&foreign, QUEUE, &TargetMessage::new("{}"))
+        .await;
     let wanted = ServiceError::ForeignFunction {
         service: Service::Sqs,
-        owner: SENDER.account.to_owned(),
+        owner: ACCOUNT.to_owned(),
     };
     assert_eq!(error.unwrap_err(), wanted);
-    let arn = QUEUE.replace(SENDER.account, foreign.account);
-    let error = shared.send_to_queue(&SENDER, &arn, "{}", &[]).await;
+    let arn = QUEUE.replace(ACCOUNT, foreign.account);
+    let error = shared
+        .send_to_queue(&sender(), &arn, &TargetMessage::new("{}"))
+        .await;
     let wanted = ServiceError::Foreign {
         service: Service::Sqs,
         arn: arn.clone(),
@@ -155,7 +159,7 @@ async fn resources_of_another_account_need_credentials_of_the_role() {
             (is_shared, is_by_role),
             "{arn}"
         );
-        shared.check_owner(SENDER.account, arn).unwrap();
+        shared.check_owner(ACCOUNT, arn).unwrap();
         let nowhere = services_with(&ServicesOptions::default());
         nowhere.check_owner(foreign.account, arn).unwrap();
     }

@@ -26,15 +26,16 @@ mod settle;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use hearth_aws_client::Services;
+use hearth_aws_client::{Sender, Services};
 use hearth_core::error::{Error, ErrorCode, Result};
-use hearth_core::events::Event;
 use hearth_core::events::retry::{AttemptEnd, Condition};
+use hearth_core::events::{Event, FunctionKey};
+use hearth_core::iam::LAMBDA_SERVICE;
 use hearth_core::ids::{AccountId, NodeId, UnixMs};
 use hearth_core::mapping::Mapping;
 use hearth_core::messages::{LeaseId, Phase, Progress};
 use hearth_core::name::FunctionRef;
-use hearth_kit::{Directory, Mirror};
+use hearth_kit::{Context, Directory, Failure, Mirror};
 use hearth_node::shutdown::Shutdown;
 use tokio_util::sync::CancellationToken;
 
@@ -128,6 +129,42 @@ impl Events {
     /// Sets the services for readers of event sources. Later calls change nothing.
     pub fn set_support(&self, support: Arc<dyn SourceSupport>) {
         drop(self.support.set(support));
+    }
+
+    /// Returns the identity with which Lambda uses a function's role for its sources and destinations.
+    /// `trace_id` may be empty.
+    pub fn sender<'a>(
+        &'a self,
+        function: &'a FunctionKey,
+        role: &'a str,
+        trace_id: &str,
+    ) -> Sender<'a> {
+        let (account, name) = (&function.account, function.function.as_str());
+        let region = &self.functions.catalog.region;
+        let arn = format!("arn:aws:lambda:{region}:{account}:function:{name}");
+        let session = self.context(account, trace_id);
+        Sender {
+            account: account.as_str(),
+            role,
+            function: name,
+            token: Box::new(move || self.identity(function, role)),
+            session: session.and_then(|cx| cx.assume_role(role, LAMBDA_SERVICE, &arn)),
+        }
+    }
+
+    /// Returns an anonymous context for an account.
+    pub(crate) fn context(&self, account: &AccountId, trace_id: &str) -> Result<Context, Failure> {
+        let cx = self
+            .support
+            .get()
+            .and_then(|support| support.context(account, trace_id));
+        cx.ok_or_else(|| {
+            Failure::new(
+                "ServiceUnavailable",
+                "The gateway is starting or stopping.",
+                503,
+            )
+        })
     }
 
     /// Stores a client's event. When this returns, the event survives the loss of any machine.

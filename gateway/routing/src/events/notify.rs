@@ -6,7 +6,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use hearth_aws_client::{BusEvent, Sender, ServiceError};
+use hearth_aws_client::{Sender, ServiceError};
+use hearth_core::Arn;
 use hearth_core::error::{Error, ErrorCode};
 use hearth_core::events::document::{
     BUS_SOURCE, DeadLetter, Invocation, Response, bus_detail_type, object_key, sendable,
@@ -18,6 +19,8 @@ use hearth_core::limits::ASYNC_REQUEST_MAX_BYTES;
 use hearth_core::lineage::{self, Mark, RecursiveLoop};
 use hearth_core::name::{FunctionRef, Scope};
 use hearth_core::tenant;
+use hearth_kit::requests::{BusEvent, EventTime, MessageAttribute};
+use hearth_kit::{Question, TargetMessage};
 use tracing::{debug, info, warn};
 
 use super::Events;
@@ -89,15 +92,7 @@ pub(super) async fn all(
         .event_invoke(qualifier)
         .and_then(|m| m.destinations.as_ref());
     let function = &ending.event.entry.function;
-    let token = || events.identity(function, &version.role);
-    let trace = &chain(ending);
-    let sender = Sender {
-        account: function.account.as_str(),
-        role: &version.role,
-        function: function.function.as_str(),
-        token: &token,
-        trace,
-    };
+    let sender = events.sender(function, &version.role, &chain(ending));
     let is_failure = ending.condition.is_failure();
     let destination = destinations.and_then(|named| {
         let named = if is_failure {
@@ -233,13 +228,11 @@ async fn send(
     let entry = &ending.event.entry;
     let services = &events.services;
     match service_of(arn) {
-        Some("sqs") => {
+        Some("sqs" | "sns") => {
             let body = sendable(&record);
-            services.send_to_queue(sender, arn, &body, &[]).await?;
-        }
-        Some("sns") => {
-            let body = sendable(&record);
-            services.publish(sender, arn, &body, &[]).await?;
+            services
+                .send(sender, arn, &TargetMessage::new(&*body))
+                .await?;
         }
         Some("s3") => {
             let random = events.functions.seams.random.uuid();
@@ -250,14 +243,15 @@ async fn send(
         }
         Some("events") => {
             let function_arn = entry.arn(&events.functions.catalog.region);
-            let event = BusEvent {
-                source: BUS_SOURCE,
-                detail_type: bus_detail_type(ending.condition),
-                detail: &record,
-                resources: &[arn, &function_arn],
-                time: ending.at,
+            let mut message = TargetMessage::new(&record);
+            message.envelope = BusEvent {
+                source: BUS_SOURCE.to_owned(),
+                detail_type: bus_detail_type(ending.condition).to_owned(),
+                resources: vec![arn.to_owned(), function_arn],
+                time: Some(EventTime::Seconds(ending.at.0 / 1_000)),
+                ..BusEvent::default()
             };
-            services.put_event(sender, arn, event).await?;
+            services.send(sender, arn, &message).await?;
         }
         Some("lambda") => to_function(events, sender, ending, arn, record).await?,
         _ => return Err(NotifyError::Unknown),
@@ -292,9 +286,10 @@ async fn to_function(
     if function.account != scope.account {
         return Err(NotifyError::Foreign);
     }
-    let services = &events.services;
-    let allowed = services
-        .authorize(sender, "lambda:InvokeFunction", arn)
+    let session = sender.session.as_ref();
+    let session = session.map_err(|failure| NotifyError::Denied(failure.message.clone()))?;
+    let allowed = session
+        .authorize(&Question::new("lambda:InvokeFunction", arn))
         .await;
     allowed.map_err(|error| NotifyError::Denied(error.message().to_owned()))?;
     let record_of = events.functions.lookups.find_for_event(&function).await?;
@@ -362,22 +357,16 @@ async fn to_dead_letters(
     ending: &Ending<'_>,
     (arn, letter): (&str, DeadLetter),
 ) -> Result<(), NotifyError> {
-    let body = sent_body(&ending.event.payload);
-    let services = &events.services;
-    match service_of(arn) {
-        Some("sqs") => {
-            services
-                .send_to_queue(sender, arn, &body, &letter.attributes())
-                .await?
-        }
-        Some("sns") => {
-            services
-                .publish(sender, arn, &body, &letter.attributes())
-                .await?
-        }
-        _ => return Err(NotifyError::Unknown),
+    if !matches!(service_of(arn), Some("sqs" | "sns")) {
+        return Err(NotifyError::Unknown);
     }
-    Ok(())
+    let body = sent_body(&ending.event.payload);
+    let mut message = TargetMessage::new(&body);
+    for attribute in letter.attributes() {
+        let value = MessageAttribute::text(attribute.data_type, attribute.value);
+        message.attributes.insert(attribute.name.to_owned(), value);
+    }
+    Ok(events.services.send(sender, arn, &message).await?)
 }
 
 /// Returns the event as its function got it, in characters that queues and topics take. They also
@@ -398,9 +387,7 @@ fn response(outcome: &InvokeOutcome) -> Response<'_> {
 
 /// Returns the service of an ARN, for example `sqs` of `arn:aws:sqs:...`.
 fn service_of(arn: &str) -> Option<&str> {
-    let mut parts = arn.split(':');
-    (parts.next()? == "arn").then_some(())?;
-    parts.nth(1)
+    Arn::parse(arn).map(|arn| arn.service)
 }
 
 #[cfg(test)]

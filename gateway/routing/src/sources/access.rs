@@ -5,9 +5,10 @@ use std::fmt::Display;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use hearth_core::ids::AccountId;
+use hearth_kit::requests::GetSecretValue;
 use serde_json::Value;
 
+use super::receiver::Receiver;
 use crate::events::Events;
 
 /// The reason why there are no credentials.
@@ -23,7 +24,7 @@ pub(super) enum AccessError {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Secrets<'a> {
     pub(super) events: &'a Events,
-    pub(super) account: &'a AccountId,
+    pub(super) receiver: &'a Receiver,
     /// The role that reads them.
     pub(super) role: &'a str,
 }
@@ -38,10 +39,12 @@ impl Secrets<'_> {
     /// Returns a secret.
     pub(super) async fn read(&self, arn: &str) -> Result<Secret, AccessError> {
         let unusable = |reason: String| AccessError::Secret(arn.to_owned(), reason);
-        let support = self.events.support.get();
-        let support = support.ok_or_else(|| unusable("the gateway starts".to_owned()))?;
-        let text = support.secret(self.account, self.role, arn).await;
-        let text = text.map_err(unusable)?;
+        let session = self.receiver.sender(self.events, self.role).session;
+        let secret = async { session?.send(&GetSecretValue::current(arn)).await }.await;
+        let secret = secret.map_err(|failure| unusable(failure.to_string()))?;
+        let text = secret
+            .secret_string
+            .ok_or_else(|| unusable("it has no text".to_owned()))?;
         let members = hearth_core::json::from_str(&text);
         Ok(Secret {
             arn: arn.to_owned(),

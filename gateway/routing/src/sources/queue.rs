@@ -238,8 +238,7 @@ impl Reader {
         let last = loop {
             let is_first = batch.messages.is_empty();
             let role = found.role();
-            let token = || self.receiver.token(&self.events, role);
-            let receiver = self.receiver.sender(role, &token);
+            let receiver = self.receiver.sender(&self.events, role);
             let services = &self.events.services;
             let received = services.receive_from_queue(&receiver, &self.arn, next);
             let received = match received.await {
@@ -390,8 +389,7 @@ impl Reader {
 
     async fn hidden_for(&self, found: &Found) -> Duration {
         let role = found.role();
-        let token = || self.receiver.token(&self.events, role);
-        let asked = self.receiver.sender(role, &token);
+        let asked = self.receiver.sender(&self.events, role);
         let timeout = self.events.services.queue_visibility(&asked, &self.arn);
         timeout.await.unwrap_or(VISIBILITY_DEFAULT)
     }
@@ -416,8 +414,7 @@ impl Reader {
         }
         let handles: Vec<&str> = messages.iter().map(|m| m.receipt_handle.as_str()).collect();
         let role = found.role();
-        let token = || self.receiver.token(&self.events, role);
-        let asked = self.receiver.sender(role, &token);
+        let asked = self.receiver.sender(&self.events, role);
         let deleted = self
             .events
             .services

@@ -17,6 +17,8 @@ use crate::events::run::{self, Run};
 use crate::invoke::InvokeOutcome;
 use crate::support::{Passed, PipeBatch};
 
+/// The service that the role of a pipe must trust.
+const PIPES_SERVICE: &str = "pipes.amazonaws.com";
 /// The time that a pipe has for a batch while the messages of a queue are hidden, in seconds.
 const PIPE_TIMEOUT_S: u32 = 10;
 
@@ -82,26 +84,19 @@ impl Receiver {
         }
     }
 
-    /// Returns an identity token of a function. Pipes have none.
-    pub(super) fn token(&self, events: &Events, role: &str) -> Option<String> {
-        match &self.pipe {
-            Some(_) => None,
-            None => events.identity(&self.key, role),
-        }
-    }
-
-    /// Returns the caller of the service that has the source.
-    pub(super) fn sender<'s>(
-        &'s self,
-        role: &'s str,
-        token: &'s (dyn Fn() -> Option<String> + Send + Sync),
-    ) -> Sender<'s> {
+    /// Returns the identity that reads the source. A pipe's role must trust Pipes, and has no identity
+    /// token.
+    pub(super) fn sender<'a>(&'a self, events: &'a Events, role: &'a str) -> Sender<'a> {
+        let Some(pipe) = &self.pipe else {
+            return events.sender(&self.key, role, "");
+        };
+        let session = events.context(&self.key.account, "");
         Sender {
             account: self.key.account.as_str(),
             role,
             function: self.key.function.as_str(),
-            token,
-            trace: "",
+            token: Box::new(|| None),
+            session: session.and_then(|cx| cx.assume_role(role, PIPES_SERVICE, &pipe.arn)),
         }
     }
 

@@ -9,9 +9,9 @@ use futures::future::{Either, select};
 use hearth_aws_apis::functions::{self, function_of};
 use hearth_aws_apis::mapping::{Mapping, with_variables};
 use hearth_aws_apis::roles::{CALLER_CREDENTIALS, PRINCIPAL, assume_role};
+use hearth_kit::requests::Invoke;
 use hearth_kit::{Context, Failure, Invoked, Streamed};
 use http::{HeaderMap, HeaderName, HeaderValue, Response};
-use serde_json::json;
 
 use super::event;
 use super::exchange::Exchange;
@@ -95,8 +95,9 @@ async fn streamed(
     if let Some(role) = &integration.credentials {
         let role = with_role(exchange, role).map_err(broken)?;
         // Lambda authorizes a dry run as it does the invocation, with the function's policy and tags.
-        let input = json!({ "FunctionName": function, "InvocationType": "DryRun" });
-        role.call("lambda", "Invoke", input).await.map_err(broken)?;
+        role.send(&Invoke::dry_run(function))
+            .await
+            .map_err(broken)?;
     }
     let mut response = Response::new(Bytes::new());
     response.extensions_mut().insert(Streamed {

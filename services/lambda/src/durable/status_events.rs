@@ -1,8 +1,9 @@
 //! The changes of an execution's status as events on the default event bus of its account:
 //! <https://docs.aws.amazon.com/lambda/latest/dg/durable-monitoring.html>.
 
+use hearth_kit::requests::BusEvent;
 use hearth_kit::{Context, timestamp};
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 use time::format_description::well_known::Rfc3339;
 
 use super::execution::Head;
@@ -13,15 +14,15 @@ use super::names::{arn, function_arn};
 pub(super) async fn send_status(cx: &Context, head: &Head) {
     let arn = arn(cx, &head.facts);
     let detail = detail(cx, head, &arn);
-    let entry = json!({
-        "Source": "aws.lambda",
-        "DetailType": "Durable Execution Status Change",
-        "Detail": Value::Object(detail).to_string(),
-        "Resources": [arn],
-    });
+    let event = BusEvent {
+        source: "aws.lambda".to_owned(),
+        detail_type: "Durable Execution Status Change".to_owned(),
+        detail: Value::Object(detail).to_string(),
+        resources: vec![arn.clone()],
+        ..BusEvent::default()
+    };
     let service = cx.of_service("lambda.amazonaws.com", &arn);
-    let sent = service.call("events", "PutEvents", json!({ "Entries": [entry] }));
-    if let Err(error) = sent.await {
+    if let Err(error) = service.put_event(event).await {
         tracing::debug!(?error, arn, "an execution's status is not on the event bus");
     }
 }

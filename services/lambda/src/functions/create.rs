@@ -37,7 +37,7 @@ pub(crate) async fn handle(
     tags::check_count(tags.len())?;
     let code_signing = input.code_signing_config_arn.take();
     let mut config = configuration::of_create(input)?;
-    roles::check_role(cx, &config.role)?;
+    roles::check_role(cx, &function, &config.role)?;
     roles::check_dead_letter(cx, &function, &config.role, config.dead_letter().as_deref())?;
     if code_signing.is_some() && config.package_type == PackageType::Image {
         return Err(signing::not_for_images());

@@ -169,7 +169,7 @@ pub(crate) async fn configuration(
         together::check_update(&config, &mut patch)?;
     }
     if let Some(role) = &patch.role {
-        roles::check_role(cx, role)?;
+        roles::check_role(cx, &function, role)?;
     }
     check_dead_letter(cx, &function, &patch).await?;
     let plan = name_documents(cx, &function, &mut patch).await?;

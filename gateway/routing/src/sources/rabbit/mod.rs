@@ -221,7 +221,7 @@ impl Reader {
             let found = self.invocable().await;
             let secrets = Secrets {
                 events: &self.events,
-                account,
+                receiver: &self.receiver,
                 role: found.role(),
             };
             Queue::open(&self.rules, (&self.broker, &self.access), secrets).await

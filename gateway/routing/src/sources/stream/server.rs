@@ -40,7 +40,7 @@ impl Stream {
     pub(super) fn secrets<'s>(&'s self, role: &'s str) -> Secrets<'s> {
         Secrets {
             events: &self.events,
-            account: &self.receiver.key.account,
+            receiver: &self.receiver,
             role,
         }
     }
@@ -50,8 +50,7 @@ impl Stream {
         if let Some(topic) = &self.topic {
             return Ok(topic.shards(self.secrets(role)).await?);
         }
-        let token = || self.receiver.token(&self.events, role);
-        let reader = self.receiver.sender(role, &token);
+        let reader = self.receiver.sender(&self.events, role);
         Ok(self.events.services.shards(&reader, &self.arn).await?)
     }
 
@@ -65,8 +64,7 @@ impl Stream {
             let offset = topic.offset(self.secrets(role), shard, position).await?;
             return Ok(offset.map(|offset| offset.to_string()));
         }
-        let token = || self.receiver.token(&self.events, role);
-        let reader = self.receiver.sender(role, &token);
+        let reader = self.receiver.sender(&self.events, role);
         let services = &self.events.services;
         let origin = self.origin(shard, role);
         Ok(services.shard_iterator(&reader, origin, position).await?)
@@ -83,8 +81,7 @@ impl Stream {
             let wanted = (shard, filters);
             return Ok(topic.records(self.secrets(role), wanted, iterator).await?);
         }
-        let token = || self.receiver.token(&self.events, role);
-        let reader = self.receiver.sender(role, &token);
+        let reader = self.receiver.sender(&self.events, role);
         let wanted = (self.origin(shard, role), filters);
         let services = &self.events.services;
         Ok(services.shard_records(&reader, wanted, iterator).await?)

@@ -9,6 +9,7 @@ use hearth_core::events::retry::AttemptEnd;
 use hearth_core::ids::UnixMs;
 use hearth_core::limits::SYNC_REQUEST_MAX_BYTES;
 use hearth_core::mapping::stream::{Answered, Condition, Failure, Job, Task, Verdict, object_key};
+use hearth_kit::TargetMessage;
 use tracing::{info, warn};
 
 use super::Stream;
@@ -97,8 +98,7 @@ impl Stream {
         (arn, found): (&str, &Found),
     ) -> Result<(), ReadError> {
         let role = found.role();
-        let token = || self.receiver.token(&self.events, role);
-        let sender = self.receiver.sender(role, &token);
+        let sender = self.receiver.sender(&self.events, role);
         let random = self.events.functions.seams.random.uuid();
         let receiver_arn = found.arn(&self.receiver);
         let at = UnixMs(self.events.functions.unix_ms());
@@ -127,21 +127,17 @@ impl Stream {
         }
         let services = &self.events.services;
         let sent = match Arn::parts(arn).service {
-            "sns" => {
-                let text = failure.document(None);
-                services.publish(&sender, arn, &sendable(&text), &[]).await
-            }
             "s3" => {
                 let event = self.event(shard, job, role);
                 let text = failure.document(Some(&event));
                 let key = object_key(&self.mapping.id, shard, at, &random);
                 services.put_object(&sender, arn, &key, text.into()).await
             }
-            // The client refuses everything but a queue.
             _ => {
                 let text = failure.document(None);
-                let text = sendable(&text);
-                services.send_to_queue(&sender, arn, &text, &[]).await
+                services
+                    .send(&sender, arn, &TargetMessage::new(&*sendable(&text)))
+                    .await
             }
         };
         Ok(sent?)
