@@ -308,7 +308,76 @@ async fn keep_up_account(app: &Arc<App>, account: AccountId) {
 
 #[cfg(test)]
 mod tests {
+    use hearth_aws_protocol::shape::{Kind, Shape};
+    use hearth_kit::Members;
+    use serde_json::{Map, Value, json};
+
     use super::*;
+
+    /// Returns values of a shape that each lack one required member, with that member's name. The
+    /// other required members are present, but need not be valid.
+    fn incomplete(shape: &Shape, depth: usize) -> Vec<(&'static str, Value)> {
+        let inner = |shape, wrap: &dyn Fn(Value) -> Value| -> Vec<_> {
+            let all = depth.checked_sub(1).map(|depth| incomplete(shape, depth));
+            let all = all.into_iter().flatten();
+            all.map(|(name, value)| (name, wrap(value))).collect()
+        };
+        let members = match shape.kind {
+            Kind::List { member, .. } => return inner(member, &|item| json!([item])),
+            Kind::Map { value, .. } => return inner(value, &|item| json!({"a": item})),
+            _ => shape.members(),
+        };
+        let mut all = Vec::new();
+        for member in members {
+            let others = members.iter().filter(|other| other.required);
+            let others = others.filter(|other| other.name != member.name);
+            let others: Map<_, _> = others.map(|other| (other.name.into(), json!(1))).collect();
+            all.extend(inner(member.shape, &|value| {
+                let mut whole = Value::Object(others.clone());
+                whole[member.name] = value;
+                whole
+            }));
+            all.extend(member.required.then_some((member.name, others.into())));
+        }
+        all
+    }
+
+    /// The generated types rely on this: their required members are not optional.
+    #[test]
+    fn validation_rejects_an_input_without_a_required_member() {
+        let (mut count, mut accepted) = (0, Vec::new());
+        for service in &Services::all().all {
+            let model = service.model;
+            // The nested members of SQS are optional: see `OPTIONAL` in xtask.
+            let depth = if model.name == "sqs" { 0 } else { 10 };
+            for operation in service
+                .operations()
+                .filter_map(|name| model.operation(name))
+            {
+                let shapes = operation.input.into_iter();
+                for (name, input) in shapes.flat_map(|shape| incomplete(shape, depth)) {
+                    count += 1;
+                    let members = Members::from(input.as_object().unwrap().clone());
+                    let error = service.validate(operation, &members).err();
+                    let text = error.map(|error| error.message().to_lowercase());
+                    let expected = [
+                        format!("{name}' failed to satisfy constraint: Member must not be null"),
+                        format!("must contain the parameter {name}"),
+                    ];
+                    let is_in = |text: String| {
+                        expected
+                            .iter()
+                            .any(|one| text.contains(&one.to_lowercase()))
+                    };
+                    if !text.is_some_and(is_in) {
+                        accepted.push(format!("{} {} {name}", model.name, operation.name));
+                    }
+                }
+            }
+        }
+        assert!(count > 1_000, "{count}");
+        assert_eq!(accepted, [""; 0]);
+    }
 
     fn found(method: &str, path: &str, headers: &[(&str, &str)]) -> Option<(&'static str, Named)> {
         let mut request = http::Request::builder().method(method).uri(path);

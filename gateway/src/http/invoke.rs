@@ -139,7 +139,7 @@ pub(super) async fn handle(app: &Arc<App>, call: &Call) -> Result<Response<Bytes
             caller: &call.caller,
         },
         request_id: &call.request_id,
-        function_name: input.function_name.as_deref().unwrap_or_default(),
+        function_name: &input.function_name,
         qualifier: input.qualifier.as_deref(),
         payload: input.payload.unwrap_or_default(),
         client_context: input.client_context.unwrap_or_default(),
@@ -199,7 +199,7 @@ fn plain(call: &Call) -> Option<InvocationRequest> {
         }
     };
     Some(InvocationRequest {
-        function_name: Some(name.clone()),
+        function_name: name.clone(),
         invocation_type: one_of(INVOCATION_TYPE, &["RequestResponse", "DryRun", "Event"])?,
         log_type: one_of(LOG_TYPE, &["None", "Tail"])?,
         payload: Some(call.body.clone()),

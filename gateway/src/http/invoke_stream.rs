@@ -49,7 +49,7 @@ pub(super) async fn handle(app: &Arc<App>, call: &Call) -> Result<Answered, ApiE
             caller: &call.caller,
         },
         request_id: &call.request_id,
-        function_name: input.function_name.as_deref().unwrap_or_default(),
+        function_name: &input.function_name,
         qualifier: input.qualifier.as_deref(),
         payload: input.payload.unwrap_or_default(),
         client_context: input.client_context.unwrap_or_default(),

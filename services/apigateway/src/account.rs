@@ -3,25 +3,18 @@
 use std::collections::BTreeMap;
 
 use hearth_aws_apis::roles::authorize_pass;
-use hearth_aws_protocol::model::Output;
 use hearth_core::Arn;
-use hearth_kit::{Context, Error, New, Stored};
-use serde::Serialize;
+use hearth_kit::{Context, Error, New, TagError, TagRequest, TagRules, Tags};
 use serde_json::json;
 
 use crate::documents::{Account, ApiKey, Domain, RestApi, Stage, UsagePlan};
 use crate::entity::Entity;
 use crate::errors::{bad, missing};
-use crate::model::{
-    GetAccountRequest, GetTagsRequest, TagResourceRequest, UntagResourceRequest,
-    UpdateAccountRequest,
-};
+use crate::model::{GetAccountRequest, UpdateAccountRequest};
 use crate::patches::{self, Field, Kind, field};
 
 /// The name of the only document.
 const ACCOUNT: &str = "account";
-/// "Tags per resource 50".
-const TAGS_MAX: usize = 50;
 
 const LOG_ROLE: &str = "cloudwatchRoleArn";
 const FIELDS: &[Field] = &[field(LOG_ROLE, Kind::Text)];
@@ -81,105 +74,27 @@ pub(crate) async fn update_account(
     Ok(account)
 }
 
-/// A thing with tags.
-enum Tagged {
-    Api(String),
-    Stage(String),
-    Key(String),
-    Plan(String),
-    Domain(String),
-}
+pub(crate) const TAGS: TagRules = TagRules::new(|error| match error {
+    TagError::TooMany => bad("The number of tags exceeds the limit of 50."),
+    _ => bad(error.to_string()),
+})
+// CloudFormation marks the APIs of its stacks.
+.allowing("aws:cloudformation:");
 
-/// Returns the thing with an ARN such as `arn:aws:apigateway:us-east-1::/restapis/abc/stages/dev`.
-fn tagged(arn: Option<&str>) -> Result<Tagged, Error> {
-    let arn = arn.unwrap_or_default();
-    let path = Arn::parts(arn).resource;
-    let parts: Vec<&str> = path.trim_start_matches('/').split('/').collect();
-    Ok(match *parts {
-        ["restapis", api] => Tagged::Api(api.to_owned()),
-        ["restapis", api, "stages", stage] => Tagged::Stage(format!("{api}/{stage}")),
-        ["apikeys", key] => Tagged::Key(key.to_owned()),
-        ["usageplans", plan] => Tagged::Plan(plan.to_owned()),
-        ["domainnames", domain] => Tagged::Domain(domain.to_owned()),
-        _ => return Err(bad(format!("Invalid ARN specified in the request: {arn}"))),
-    })
-}
-
-type Tags = BTreeMap<String, String>;
-
-/// Changes the tags of a thing, and returns them. A change of nothing reads them.
-async fn change(
-    cx: &Context,
-    arn: Option<&str>,
-    change: impl Fn(&mut Tags) + Send + Sync,
-) -> Result<(), Error> {
-    async fn of<T: Stored>(
-        cx: &Context,
-        name: &str,
-        change: &(impl Fn(&mut Tags) + Send + Sync),
-    ) -> Result<Option<()>, Error> {
-        cx.update::<T, _>(name, |found| {
-            change(&mut found.tags);
-            match found.tags.len() > TAGS_MAX {
-                true => Err(bad(format!(
-                    "The number of tags exceeds the limit of {TAGS_MAX}."
-                ))),
-                false => Ok(()),
-            }
-        })
-        .await
-    }
-    let changed = match tagged(arn)? {
-        Tagged::Api(name) => of::<RestApi>(cx, &name, &change).await,
-        Tagged::Stage(name) => of::<Stage>(cx, &name, &change).await,
-        Tagged::Key(name) => of::<ApiKey>(cx, &name, &change).await,
-        Tagged::Plan(name) => of::<UsagePlan>(cx, &name, &change).await,
-        Tagged::Domain(name) => of::<Domain>(cx, &name, &change).await,
+/// Changes or lists the tags of a resource such as `arn:aws:apigateway:us-east-1::/restapis/abc`.
+pub(crate) async fn tags(cx: &Context, request: TagRequest) -> Result<Tags, Error> {
+    let arn = &request.resource;
+    let path = Arn::parts(arn).resource.trim_start_matches('/');
+    let tags = match path.split('/').collect::<Vec<_>>()[..] {
+        ["restapis", api] => cx.apply_tags::<RestApi>(api, &request).await,
+        ["restapis", api, "stages", stage] => {
+            cx.apply_tags::<Stage>(&format!("{api}/{stage}"), &request)
+                .await
+        }
+        ["apikeys", key] => cx.apply_tags::<ApiKey>(key, &request).await,
+        ["usageplans", plan] => cx.apply_tags::<UsagePlan>(plan, &request).await,
+        ["domainnames", domain] => cx.apply_tags::<Domain>(domain, &request).await,
+        _ => Err(bad(format!("Invalid ARN specified in the request: {arn}"))),
     };
-    changed?.ok_or_else(no_resource)
-}
-
-fn no_resource() -> Error {
-    missing("Invalid Resource identifier specified")
-}
-
-pub(crate) async fn tag_resource(cx: &Context, input: TagResourceRequest) -> Result<(), Error> {
-    let new = input.tags.unwrap_or_default();
-    change(cx, input.resource_arn.as_deref(), |tags| {
-        tags.extend(new.clone())
-    })
-    .await
-}
-
-pub(crate) async fn untag_resource(cx: &Context, input: UntagResourceRequest) -> Result<(), Error> {
-    let keys = input.tag_keys.unwrap_or_default();
-    change(cx, input.resource_arn.as_deref(), |tags| {
-        tags.retain(|key, _| !keys.contains(key))
-    })
-    .await
-}
-
-/// The tags of a thing.
-#[derive(Clone, Debug, Serialize)]
-pub(crate) struct Shown {
-    tags: Tags,
-}
-
-impl Output for Shown {
-    const SHAPE: &'static str = "Tags";
-}
-
-pub(crate) async fn get_tags(cx: &Context, input: GetTagsRequest) -> Result<Shown, Error> {
-    async fn of<T: Stored>(cx: &Context, name: &str) -> Result<Option<Tags>, Error> {
-        Ok(cx.get::<T>(name).await?.map(|found| found.tags))
-    }
-    let found = match tagged(input.resource_arn.as_deref())? {
-        Tagged::Api(name) => of::<RestApi>(cx, &name).await?,
-        Tagged::Stage(name) => of::<Stage>(cx, &name).await?,
-        Tagged::Key(name) => of::<ApiKey>(cx, &name).await?,
-        Tagged::Plan(name) => of::<UsagePlan>(cx, &name).await?,
-        Tagged::Domain(name) => of::<Domain>(cx, &name).await?,
-    };
-    let tags = found.ok_or_else(no_resource)?;
-    Ok(Shown { tags })
+    tags?.ok_or_else(|| missing("Invalid Resource identifier specified"))
 }

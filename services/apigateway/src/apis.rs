@@ -7,6 +7,7 @@ use hearth_core::policy::Policy;
 use hearth_kit::{Context, Error, New, Sent, too_many_writers};
 use serde_json::{Map, Value, json};
 
+use crate::account::TAGS;
 use crate::definition::{Api, Definition, change};
 use crate::documents::{BasePath, Deployment, RestApi, Stage};
 use crate::entity::{Entity, Items, limit, new_id, now};
@@ -61,7 +62,7 @@ pub(crate) async fn create_rest_api(
     let id = new_id(cx, 10);
     let (mut api, definition) = match &input.clone_from {
         Some(from) => {
-            let from = Api::open(cx, Some(from), no_api).await?;
+            let from = Api::open(cx, from, no_api).await?;
             (from.found.value.api, from.definition)
         }
         None => fresh(cx, &id),
@@ -84,7 +85,7 @@ pub(crate) async fn create_rest_api(
         api.set("policy", checked_policy(cx, &id, policy)?);
     }
     check(&mut api)?;
-    let tags = input.tags.unwrap_or_default();
+    let tags = TAGS.create(input.tags)?;
     create(cx, api, definition, &tags).await
 }
 
@@ -209,7 +210,7 @@ fn no_size() -> Error {
 }
 
 pub(crate) async fn get_rest_api(cx: &Context, input: GetRestApiRequest) -> Result<Entity, Error> {
-    let id = input.rest_api_id.unwrap_or_default();
+    let id = input.rest_api_id;
     let found = cx.get::<RestApi>(&id).await?;
     let found = found.ok_or_else(|| no_api(cx, &id))?;
     Ok(shown(&found.value.api).with_tags(&found.tags, false))
@@ -230,7 +231,7 @@ pub(crate) async fn update_rest_api(
     input: UpdateRestApiRequest,
 ) -> Result<Entity, Error> {
     let patches = patches::read(input.patch_operations.as_ref())?;
-    change(cx, input.rest_api_id.as_deref(), no_api, |api| {
+    change(cx, &input.rest_api_id, no_api, |api| {
         let id = api.id().to_owned();
         let settings = &mut api.found.value.api;
         for patch in &patches {
@@ -320,7 +321,7 @@ pub(crate) async fn delete_rest_api(
     cx: &Context,
     input: DeleteRestApiRequest,
 ) -> Result<(), Error> {
-    let id = input.rest_api_id.unwrap_or_default();
+    let id = input.rest_api_id;
     cx.get::<RestApi>(&id)
         .await?
         .ok_or_else(|| no_api(cx, &id))?;

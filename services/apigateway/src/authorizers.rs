@@ -48,7 +48,7 @@ pub(crate) async fn create_authorizer(
             "Unable to complete operation due to concurrent modification. Please try again later.";
         conflict(text)
     };
-    change(cx, input.rest_api_id.as_deref(), busy, |api| {
+    change(cx, &input.rest_api_id, busy, |api| {
         let mut others = api.definition.authorizers.values();
         if others.any(|other| other.text("name") == authorizer.text("name")) {
             return Err(conflict(
@@ -121,8 +121,8 @@ pub(crate) async fn get_authorizer(
     cx: &Context,
     input: GetAuthorizerRequest,
 ) -> Result<Entity, Error> {
-    let api = Api::open(cx, input.rest_api_id.as_deref(), no_authorizer).await?;
-    let id = input.authorizer_id.unwrap_or_default();
+    let api = Api::open(cx, &input.rest_api_id, no_authorizer).await?;
+    let id = input.authorizer_id;
     let found = api.definition.authorizers.get(&id);
     found.cloned().ok_or_else(|| no_authorizer(cx, &id))
 }
@@ -131,7 +131,7 @@ pub(crate) async fn get_authorizers(
     cx: &Context,
     input: GetAuthorizersRequest,
 ) -> Result<Items, Error> {
-    let api = Api::open(cx, input.rest_api_id.as_deref(), no_api).await?;
+    let api = Api::open(cx, &input.rest_api_id, no_api).await?;
     let authorizers = api.definition.authorizers.into_iter();
     Ok(page(authorizers, input.position.as_deref(), input.limit))
 }
@@ -141,8 +141,8 @@ pub(crate) async fn update_authorizer(
     input: UpdateAuthorizerRequest,
 ) -> Result<Entity, Error> {
     let patches = patches::read(input.patch_operations.as_ref())?;
-    let id = input.authorizer_id.unwrap_or_default();
-    change(cx, input.rest_api_id.as_deref(), no_authorizer, |api| {
+    let id = input.authorizer_id;
+    change(cx, &input.rest_api_id, no_authorizer, |api| {
         let authorizer = api.definition.authorizers.get_mut(&id);
         let authorizer = authorizer.ok_or_else(|| no_authorizer(cx, &id))?;
         for patch in &patches {
@@ -166,8 +166,8 @@ pub(crate) async fn delete_authorizer(
     cx: &Context,
     input: DeleteAuthorizerRequest,
 ) -> Result<(), Error> {
-    let id = input.authorizer_id.unwrap_or_default();
-    change(cx, input.rest_api_id.as_deref(), no_authorizer, |api| {
+    let id = input.authorizer_id;
+    change(cx, &input.rest_api_id, no_authorizer, |api| {
         let mut methods = api.definition.methods();
         let user = methods.find(|(_, _, method)| method.text("authorizerId") == Some(&id));
         if let Some((path, method, _)) = user {

@@ -184,12 +184,7 @@ impl Api {
     }
 
     /// Reads an API that must exist.
-    pub(crate) async fn open(
-        cx: &Context,
-        id: Option<&str>,
-        missing: Missing,
-    ) -> Result<Self, Error> {
-        let id = id.unwrap_or_default();
+    pub(crate) async fn open(cx: &Context, id: &str, missing: Missing) -> Result<Self, Error> {
         let api = Self::read(cx, id).await?;
         api.ok_or_else(|| missing(cx, id))
     }
@@ -217,7 +212,7 @@ pub(crate) type Missing = fn(&Context, &str) -> Error;
 /// faster.
 pub(crate) async fn change<R>(
     cx: &Context,
-    id: Option<&str>,
+    id: &str,
     missing: Missing,
     mut change: impl FnMut(&mut Api) -> Result<R, Error>,
 ) -> Result<R, Error> {

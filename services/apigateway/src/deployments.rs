@@ -31,7 +31,7 @@ pub(crate) async fn create_deployment(
     cx: &Context,
     input: CreateDeploymentRequest,
 ) -> Result<Entity, Error> {
-    let api = Api::open(cx, input.rest_api_id.as_deref(), no_api).await?;
+    let api = Api::open(cx, &input.rest_api_id, no_api).await?;
     check(&api.definition)?;
     let (api_id, id) = (api.id().to_owned(), new_id(cx, 6));
     let deployment = Entity::from(json!({
@@ -144,8 +144,8 @@ pub(crate) async fn get_deployment(
     cx: &Context,
     input: GetDeploymentRequest,
 ) -> Result<Entity, Error> {
-    let api = input.rest_api_id.unwrap_or_default();
-    let name = format!("{api}/{}", input.deployment_id.unwrap_or_default());
+    let api = input.rest_api_id;
+    let name = format!("{api}/{}", input.deployment_id);
     let found = cx
         .get::<Deployment>(&name)
         .await?
@@ -180,8 +180,8 @@ pub(crate) async fn get_deployments(
     cx: &Context,
     input: GetDeploymentsRequest,
 ) -> Result<Items, Error> {
-    let api = input.rest_api_id.unwrap_or_default();
-    Api::open(cx, Some(&api), no_api).await?;
+    let api = input.rest_api_id;
+    Api::open(cx, &api, no_api).await?;
     let after = input.position.as_deref().and_then(hearth_kit::page::after);
     let (items, position) = cx
         .list::<Deployment, _>(&format!("{api}/"), after, limit(input.limit), |found| {
@@ -196,8 +196,8 @@ pub(crate) async fn update_deployment(
     input: UpdateDeploymentRequest,
 ) -> Result<Entity, Error> {
     let patches = patches::read(input.patch_operations.as_ref())?;
-    let api = input.rest_api_id.unwrap_or_default();
-    let name = format!("{api}/{}", input.deployment_id.unwrap_or_default());
+    let api = input.rest_api_id;
+    let name = format!("{api}/{}", input.deployment_id);
     let changed = cx.update::<Deployment, _>(&name, |found| {
         patches::replace_only(&mut found.value.deployment, &patches, FIELDS)?;
         Ok(found.value.deployment.clone())
@@ -209,8 +209,8 @@ pub(crate) async fn delete_deployment(
     cx: &Context,
     input: DeleteDeploymentRequest,
 ) -> Result<(), Error> {
-    let api = input.rest_api_id.unwrap_or_default();
-    let id = input.deployment_id.unwrap_or_default();
+    let api = input.rest_api_id;
+    let id = input.deployment_id;
     let name = format!("{api}/{id}");
     for mut plan in cx.attempts() {
         let found = cx

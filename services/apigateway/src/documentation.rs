@@ -30,7 +30,7 @@ pub(crate) async fn create_documentation_part(
     let part = Entity::from(json!({
         "id": id, "location": location, "properties": input.properties,
     }));
-    change(cx, input.rest_api_id.as_deref(), no_api, |api| {
+    change(cx, &input.rest_api_id, no_api, |api| {
         api.definition
             .documentation
             .insert(id.clone(), part.clone());
@@ -43,8 +43,8 @@ pub(crate) async fn get_documentation_part(
     cx: &Context,
     input: GetDocumentationPartRequest,
 ) -> Result<Entity, Error> {
-    let api = Api::open(cx, input.rest_api_id.as_deref(), no_part).await?;
-    let id = input.documentation_part_id.unwrap_or_default();
+    let api = Api::open(cx, &input.rest_api_id, no_part).await?;
+    let id = input.documentation_part_id;
     let found = api.definition.documentation.get(&id);
     found.cloned().ok_or_else(|| no_part(cx, &id))
 }
@@ -53,7 +53,7 @@ pub(crate) async fn get_documentation_parts(
     cx: &Context,
     input: GetDocumentationPartsRequest,
 ) -> Result<Items, Error> {
-    let api = Api::open(cx, input.rest_api_id.as_deref(), no_api).await?;
+    let api = Api::open(cx, &input.rest_api_id, no_api).await?;
     let parts = api
         .definition
         .documentation
@@ -86,8 +86,8 @@ pub(crate) async fn update_documentation_part(
     input: UpdateDocumentationPartRequest,
 ) -> Result<Entity, Error> {
     let patches = patches::read(input.patch_operations.as_ref())?;
-    let id = input.documentation_part_id.unwrap_or_default();
-    change(cx, input.rest_api_id.as_deref(), no_part, |api| {
+    let id = input.documentation_part_id;
+    change(cx, &input.rest_api_id, no_part, |api| {
         let part = api.definition.documentation.get_mut(&id);
         let part = part.ok_or_else(|| no_part(cx, &id))?;
         patches::replace_only(part, &patches, FIELDS)?;
@@ -103,8 +103,8 @@ pub(crate) async fn delete_documentation_part(
     cx: &Context,
     input: DeleteDocumentationPartRequest,
 ) -> Result<(), Error> {
-    let id = input.documentation_part_id.unwrap_or_default();
-    change(cx, input.rest_api_id.as_deref(), no_part, |api| {
+    let id = input.documentation_part_id;
+    change(cx, &input.rest_api_id, no_part, |api| {
         let removed = api.definition.documentation.remove(&id);
         removed.map(|_| ()).ok_or_else(|| no_part(cx, &id))
     })
@@ -125,10 +125,10 @@ pub(crate) async fn import_documentation_parts(
     cx: &Context,
     input: ImportDocumentationPartsRequest,
 ) -> Result<Ids, Error> {
-    let document = openapi::read(&input.body.unwrap_or_default());
+    let document = openapi::read(&input.body);
     let document = document.map_err(|_| bad("Unable to build importer with provided input."))?;
     let is_whole = input.mode.as_deref() == Some("overwrite");
-    change(cx, input.rest_api_id.as_deref(), no_api, |api| {
+    change(cx, &input.rest_api_id, no_api, |api| {
         if is_whole {
             api.definition.documentation.clear();
         }

@@ -23,11 +23,11 @@ pub(crate) async fn create_documentation_version(
     cx: &Context,
     input: CreateDocumentationVersionRequest,
 ) -> Result<Entity, Error> {
-    let name = input.documentation_version.unwrap_or_default();
+    let name = input.documentation_version;
     let version = Entity::from(json!({
         "version": name, "createdDate": now(cx), "description": input.description,
     }));
-    change(cx, input.rest_api_id.as_deref(), no_api, |api| {
+    change(cx, &input.rest_api_id, no_api, |api| {
         if api.definition.documentation.is_empty() {
             return Err(bad(
                 "Documentation version cannot be created without documentation parts",
@@ -47,8 +47,8 @@ pub(crate) async fn get_documentation_version(
     cx: &Context,
     input: GetDocumentationVersionRequest,
 ) -> Result<Entity, Error> {
-    let api = Api::open(cx, input.rest_api_id.as_deref(), no_api).await?;
-    let name = input.documentation_version.unwrap_or_default();
+    let api = Api::open(cx, &input.rest_api_id, no_api).await?;
+    let name = input.documentation_version;
     let found = api.definition.documentation_versions.get(&name);
     found.cloned().ok_or_else(no_version)
 }
@@ -57,7 +57,7 @@ pub(crate) async fn get_documentation_versions(
     cx: &Context,
     input: GetDocumentationVersionsRequest,
 ) -> Result<Items, Error> {
-    let api = Api::open(cx, input.rest_api_id.as_deref(), no_api).await?;
+    let api = Api::open(cx, &input.rest_api_id, no_api).await?;
     let versions = api.definition.documentation_versions;
     Ok(page(versions, input.position.as_deref(), input.limit))
 }
@@ -67,8 +67,8 @@ pub(crate) async fn update_documentation_version(
     input: UpdateDocumentationVersionRequest,
 ) -> Result<Entity, Error> {
     let patches = patches::read(input.patch_operations.as_ref())?;
-    let name = input.documentation_version.unwrap_or_default();
-    change(cx, input.rest_api_id.as_deref(), no_api, |api| {
+    let name = input.documentation_version;
+    change(cx, &input.rest_api_id, no_api, |api| {
         let version = api.definition.documentation_versions.get_mut(&name);
         let version = version.ok_or_else(no_version)?;
         patches::replace_only(version, &patches, FIELDS)?;
@@ -81,8 +81,8 @@ pub(crate) async fn delete_documentation_version(
     cx: &Context,
     input: DeleteDocumentationVersionRequest,
 ) -> Result<(), Error> {
-    let name = input.documentation_version.unwrap_or_default();
-    change(cx, input.rest_api_id.as_deref(), no_api, |api| {
+    let name = input.documentation_version;
+    change(cx, &input.rest_api_id, no_api, |api| {
         let removed = api.definition.documentation_versions.remove(&name);
         removed.map(|_| ()).ok_or_else(no_version)
     })

@@ -7,6 +7,7 @@ use hearth_aws_apis::domains::{DomainError, check_name};
 use hearth_kit::{Context, Error, New, Sent, Stored as _, too_many_writers};
 use serde_json::{Map, Value, json};
 
+use crate::account::TAGS;
 use crate::apis::endpoint_of;
 use crate::documents::{BasePath, Domain, RestApi, Stage};
 use crate::entity::{Entity, Items, limit, new_id};
@@ -50,7 +51,7 @@ pub(crate) async fn create_domain_name(
     input: Sent<CreateDomainNameRequest>,
 ) -> Result<Entity, Error> {
     let Sent { input, members } = input;
-    let name = input.domain_name.unwrap_or_default().to_ascii_lowercase();
+    let name = input.domain_name.to_ascii_lowercase();
     check_name(cx, Domain::KIND, &name).map_err(|error| {
         bad(match error {
             DomainError::Invalid => "Invalid domain name identifier specified",
@@ -63,7 +64,7 @@ pub(crate) async fn create_domain_name(
         return Err(bad(text));
     }
     let domain = described(cx, &name, members)?;
-    let tags = input.tags.unwrap_or_default();
+    let tags = TAGS.create(input.tags)?;
     for mut plan in cx.attempts() {
         if cx.get::<Domain>(&name).await?.is_some() {
             return Err(bad("The domain name you provided already exists."));
@@ -140,7 +141,7 @@ pub(crate) async fn get_domain_name(
     cx: &Context,
     input: GetDomainNameRequest,
 ) -> Result<Entity, Error> {
-    let name = input.domain_name.unwrap_or_default();
+    let name = input.domain_name;
     let found = cx.get::<Domain>(&name).await?.ok_or_else(no_domain)?;
     Ok(found.value.0.with_tags(&found.tags, false))
 }
@@ -163,7 +164,7 @@ pub(crate) async fn update_domain_name(
     input: UpdateDomainNameRequest,
 ) -> Result<Entity, Error> {
     let patches = patches::read(input.patch_operations.as_ref())?;
-    let name = input.domain_name.unwrap_or_default();
+    let name = input.domain_name;
     let changed = cx.update::<Domain, _>(&name, |found| {
         let no_entry = |_: &str| bad("Invalid patch path");
         patches::apply(&mut found.value.0, &patches, FIELDS, no_entry)?;
@@ -177,7 +178,7 @@ pub(crate) async fn delete_domain_name(
     cx: &Context,
     input: DeleteDomainNameRequest,
 ) -> Result<(), Error> {
-    let name = input.domain_name.unwrap_or_default();
+    let name = input.domain_name;
     for mut plan in cx.attempts() {
         let found = cx.get::<Domain>(&name).await?.ok_or_else(no_domain)?;
         cx.each::<BasePath>(&format!("{name}/"), |path| {
@@ -197,8 +198,8 @@ fn no_mapping() -> Error {
 }
 
 /// Returns the path of a mapping, which is `(none)` for an empty one.
-fn path(asked: Option<&str>) -> &str {
-    asked.filter(|path| !path.is_empty()).unwrap_or(NO_PATH)
+fn path(asked: &str) -> &str {
+    if asked.is_empty() { NO_PATH } else { asked }
 }
 
 /// Checks that the API and the stage of a mapping exist.
@@ -219,8 +220,8 @@ pub(crate) async fn create_base_path_mapping(
     cx: &Context,
     input: CreateBasePathMappingRequest,
 ) -> Result<Entity, Error> {
-    let domain = input.domain_name.unwrap_or_default();
-    let path = path(input.base_path.as_deref());
+    let domain = input.domain_name;
+    let path = input.base_path.as_deref().map_or(NO_PATH, path);
     let mapping = Entity::from(json!({
         "basePath": path, "restApiId": input.rest_api_id,
         "stage": input.stage.filter(|stage| !stage.is_empty()),
@@ -252,8 +253,8 @@ pub(crate) async fn get_base_path_mapping(
     cx: &Context,
     input: GetBasePathMappingRequest,
 ) -> Result<Entity, Error> {
-    let domain = input.domain_name.unwrap_or_default();
-    let name = format!("{domain}/{}", path(input.base_path.as_deref()));
+    let domain = input.domain_name;
+    let name = format!("{domain}/{}", path(&input.base_path));
     let found = cx.get::<BasePath>(&name).await?;
     found.map(|found| found.value.0).ok_or_else(no_mapping)
 }
@@ -262,7 +263,7 @@ pub(crate) async fn get_base_path_mappings(
     cx: &Context,
     input: GetBasePathMappingsRequest,
 ) -> Result<Items, Error> {
-    let domain = input.domain_name.unwrap_or_default();
+    let domain = input.domain_name;
     cx.get::<Domain>(&domain).await?.ok_or_else(no_domain)?;
     let after = input.position.as_deref().and_then(hearth_kit::page::after);
     let (items, position) = cx
@@ -278,8 +279,8 @@ pub(crate) async fn update_base_path_mapping(
     input: UpdateBasePathMappingRequest,
 ) -> Result<Entity, Error> {
     let patches = patches::read(input.patch_operations.as_ref())?;
-    let domain = input.domain_name.unwrap_or_default();
-    let name = format!("{domain}/{}", path(input.base_path.as_deref()));
+    let domain = input.domain_name;
+    let name = format!("{domain}/{}", path(&input.base_path));
     for mut plan in cx.attempts() {
         let found = cx.get::<BasePath>(&name).await?.ok_or_else(no_mapping)?;
         let mut mapping = found.value.0.clone();
@@ -288,7 +289,7 @@ pub(crate) async fn update_base_path_mapping(
         if let Some(api) = mapping.remove("restapiId") {
             mapping.set("restApiId", api);
         }
-        let new_path = path(mapping.text("basePath")).to_owned();
+        let new_path = mapping.text("basePath").map_or(NO_PATH, path).to_owned();
         mapping.set("basePath", new_path.as_str());
         check_mapping(cx, &mapping).await?;
         plan.delete(&found);
@@ -309,8 +310,8 @@ pub(crate) async fn delete_base_path_mapping(
     cx: &Context,
     input: DeleteBasePathMappingRequest,
 ) -> Result<(), Error> {
-    let domain = input.domain_name.unwrap_or_default();
-    let name = format!("{domain}/{}", path(input.base_path.as_deref()));
+    let domain = input.domain_name;
+    let name = format!("{domain}/{}", path(&input.base_path));
     for mut plan in cx.attempts() {
         let found = cx.get::<BasePath>(&name).await?.ok_or_else(no_mapping)?;
         plan.delete(&found);

@@ -65,7 +65,7 @@ pub(crate) async fn put_integration(
     input: Sent<PutIntegrationRequest>,
 ) -> Result<Entity, Error> {
     let Sent { input, members } = input;
-    let (resource, name) = (input.resource_id.as_deref(), input.http_method.as_deref());
+    let (resource, name) = (input.resource_id.as_str(), input.http_method.as_str());
     let given = Entity::from(Value::Object(members));
     let mut new = given.only(&[
         "cacheKeyParameters",
@@ -84,8 +84,8 @@ pub(crate) async fn put_integration(
         "uri",
     ]);
     new.set("httpMethod", input.integration_http_method);
-    complete(&mut new, resource.unwrap_or_default());
-    change(cx, input.rest_api_id.as_deref(), no_resource, |api| {
+    complete(&mut new, resource);
+    change(cx, &input.rest_api_id, no_resource, |api| {
         let method = method_mut(&mut api.definition, resource, name)?;
         check(&new)?;
         method.set("methodIntegration", new.clone());
@@ -211,8 +211,8 @@ pub(crate) async fn get_integration(
     cx: &Context,
     input: GetIntegrationRequest,
 ) -> Result<Entity, Error> {
-    let api = Api::open(cx, input.rest_api_id.as_deref(), no_resource).await?;
-    let (resource, name) = (input.resource_id.as_deref(), input.http_method.as_deref());
+    let api = Api::open(cx, &input.rest_api_id, no_resource).await?;
+    let (resource, name) = (input.resource_id.as_str(), input.http_method.as_str());
     integration(method(&api.definition, resource, name)?)
 }
 
@@ -221,12 +221,12 @@ pub(crate) async fn update_integration(
     input: UpdateIntegrationRequest,
 ) -> Result<Entity, Error> {
     let patches = patches::read(input.patch_operations.as_ref())?;
-    let (resource, name) = (input.resource_id.as_deref(), input.http_method.as_deref());
-    change(cx, input.rest_api_id.as_deref(), no_resource, |api| {
+    let (resource, name) = (input.resource_id.as_str(), input.http_method.as_str());
+    change(cx, &input.rest_api_id, no_resource, |api| {
         let method = method_mut(&mut api.definition, resource, name)?;
         let mut new = integration(method)?;
         patches::apply(&mut new, &patches, FIELDS, no_entry)?;
-        complete(&mut new, resource.unwrap_or_default());
+        complete(&mut new, resource);
         check(&new)?;
         method.set("methodIntegration", new.clone());
         Ok(new)
@@ -245,8 +245,8 @@ pub(crate) async fn delete_integration(
     cx: &Context,
     input: DeleteIntegrationRequest,
 ) -> Result<(), Error> {
-    let (resource, name) = (input.resource_id.as_deref(), input.http_method.as_deref());
-    change(cx, input.rest_api_id.as_deref(), no_resource, |api| {
+    let (resource, name) = (input.resource_id.as_str(), input.http_method.as_str());
+    change(cx, &input.rest_api_id, no_resource, |api| {
         let method = method_mut(&mut api.definition, resource, name)?;
         let removed = method.remove("methodIntegration");
         removed.map(|_| ()).ok_or_else(no_integration)
@@ -280,8 +280,9 @@ pub(crate) async fn put_integration_response(
     input: NewResponse,
 ) -> Result<Entity, Error> {
     let given = Entity::from(Value::Object(input.0));
-    let (resource, name) = (given.text("resourceId"), given.text("httpMethod"));
-    let status = given.text("statusCode").unwrap_or_default().to_owned();
+    let text = |member| given.text(member).unwrap_or_default();
+    let (resource, name) = (text("resourceId"), text("httpMethod"));
+    let status = text("statusCode").to_owned();
     let mut new = given.only(&[
         "contentHandling",
         "responseParameters",
@@ -299,7 +300,7 @@ pub(crate) async fn put_integration_response(
     }
     new.drop_empty("responseParameters");
     templates(&mut new);
-    change(cx, given.text("restApiId"), no_resource, |api| {
+    change(cx, text("restApiId"), no_resource, |api| {
         let method = method_mut(&mut api.definition, resource, name)?;
         let mut integration = integration(method)?;
         let responses = integration.map_mut("integrationResponses");
@@ -314,14 +315,10 @@ pub(crate) async fn get_integration_response(
     cx: &Context,
     input: GetIntegrationResponseRequest,
 ) -> Result<Entity, Error> {
-    let api = Api::open(cx, input.rest_api_id.as_deref(), no_resource).await?;
-    let (resource, name) = (input.resource_id.as_deref(), input.http_method.as_deref());
+    let api = Api::open(cx, &input.rest_api_id, no_resource).await?;
+    let (resource, name) = (input.resource_id.as_str(), input.http_method.as_str());
     let integration = integration(method(&api.definition, resource, name)?)?;
-    response(
-        &integration,
-        "integrationResponses",
-        input.status_code.as_deref(),
-    )
+    response(&integration, "integrationResponses", &input.status_code)
 }
 
 pub(crate) async fn update_integration_response(
@@ -329,15 +326,15 @@ pub(crate) async fn update_integration_response(
     input: UpdateIntegrationResponseRequest,
 ) -> Result<Entity, Error> {
     let patches = patches::read(input.patch_operations.as_ref())?;
-    let (resource, name) = (input.resource_id.as_deref(), input.http_method.as_deref());
-    change(cx, input.rest_api_id.as_deref(), no_resource, |api| {
+    let (resource, name) = (input.resource_id.as_str(), input.http_method.as_str());
+    change(cx, &input.rest_api_id, no_resource, |api| {
         let method = method_mut(&mut api.definition, resource, name)?;
         let mut integration = integration(method)?;
-        let status = input.status_code.as_deref();
+        let status = input.status_code.as_str();
         let mut new = response(&integration, "integrationResponses", status)?;
         patches::apply(&mut new, &patches, RESPONSE_FIELDS, no_entry)?;
         let responses = integration.map_mut("integrationResponses");
-        responses.insert(status.unwrap_or_default().to_owned(), new.clone().into());
+        responses.insert(status.to_owned(), new.clone().into());
         method.set("methodIntegration", integration);
         Ok(new)
     })
@@ -348,18 +345,18 @@ pub(crate) async fn delete_integration_response(
     cx: &Context,
     input: DeleteIntegrationResponseRequest,
 ) -> Result<(), Error> {
-    let (resource, name) = (input.resource_id.as_deref(), input.http_method.as_deref());
-    change(cx, input.rest_api_id.as_deref(), no_resource, |api| {
+    let (resource, name) = (input.resource_id.as_str(), input.http_method.as_str());
+    change(cx, &input.rest_api_id, no_resource, |api| {
         let found = method_mut(&mut api.definition, resource, name);
         let method = found.map_err(|error| match error.message().contains("Method") {
             true => no_integration(),
             false => error,
         })?;
         let mut integration = integration(method)?;
-        let status = input.status_code.as_deref();
+        let status = input.status_code.as_str();
         response(&integration, "integrationResponses", status)?;
         let responses = integration.map_mut("integrationResponses");
-        responses.remove(status.unwrap_or_default());
+        responses.remove(status);
         integration.drop_empty("integrationResponses");
         method.set("methodIntegration", integration);
         Ok(())

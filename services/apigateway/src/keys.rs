@@ -6,6 +6,7 @@ use hearth_kit::{Context, Error, Found, New, too_many_writers};
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
+use crate::account::TAGS;
 use crate::documents::{ApiKey, KeyValue, PlanKey};
 use crate::entity::{Entity, Items, limit, new_id, now};
 use crate::errors::{bad, conflict, missing, too_many};
@@ -74,7 +75,7 @@ pub(crate) async fn create_api_key(
         "lastUpdatedDate": now(cx), "stageKeys": stages,
     }));
     check(&key)?;
-    let tags = input.tags.unwrap_or_default();
+    let tags = TAGS.create(input.tags)?;
     let digest = digest(&value);
     for mut plan in cx.attempts() {
         if cx.get::<KeyValue>(&digest).await?.is_some() {
@@ -116,7 +117,7 @@ fn check(key: &Entity) -> Result<(), Error> {
 }
 
 pub(crate) async fn get_api_key(cx: &Context, input: GetApiKeyRequest) -> Result<Entity, Error> {
-    let id = input.api_key.unwrap_or_default();
+    let id = input.api_key;
     let found = cx.get::<ApiKey>(&id).await?.ok_or_else(no_key)?;
     Ok(shown(&found, input.include_value == Some(true)).with_tags(&found.tags, true))
 }
@@ -142,7 +143,7 @@ pub(crate) async fn update_api_key(
     input: UpdateApiKeyRequest,
 ) -> Result<Entity, Error> {
     let patches = patches::read(input.patch_operations.as_ref())?;
-    let id = input.api_key.unwrap_or_default();
+    let id = input.api_key;
     let changed = cx.update::<ApiKey, _>(&id, |found| {
         let key = &mut found.value.0;
         patches::replace_only(key, &patches, FIELDS)?;
@@ -154,7 +155,7 @@ pub(crate) async fn update_api_key(
 }
 
 pub(crate) async fn delete_api_key(cx: &Context, input: DeleteApiKeyRequest) -> Result<(), Error> {
-    let id = input.api_key.unwrap_or_default();
+    let id = input.api_key;
     for mut plan in cx.attempts() {
         let found = cx.get::<ApiKey>(&id).await?.ok_or_else(no_key)?;
         plan.delete(&found);

@@ -195,9 +195,11 @@ fn of_accounts(service: Service) -> Service {
         .on(vpc_links::delete_vpc_link)
         .on(account::get_account)
         .on(account::update_account)
-        .on(account::get_tags)
-        .on(account::tag_resource)
-        .on(account::untag_resource)
+        .on_tags(
+            &["TagResource", "UntagResource", "GetTags"],
+            account::TAGS,
+            |cx, request| Box::pin(account::tags(cx, request)),
+        )
 }
 
 /// Checks the constraints of an input. API Gateway has rules of its own for the text: members of the

@@ -40,24 +40,24 @@ pub(crate) fn no_method() -> Error {
 /// Returns a method.
 pub(crate) fn method<'a>(
     definition: &'a Definition,
-    resource: Option<&str>,
-    name: Option<&str>,
+    resource: &str,
+    name: &str,
 ) -> Result<&'a Entity, Error> {
-    let resource = definition.resources.get(resource.unwrap_or_default());
+    let resource = definition.resources.get(resource);
     let resource = resource.ok_or_else(|| missing("Invalid Resource identifier specified"))?;
-    let method = resource.methods.get(name.unwrap_or_default());
+    let method = resource.methods.get(name);
     method.ok_or_else(no_method)
 }
 
 /// Returns a method that can be changed.
 pub(crate) fn method_mut<'a>(
     definition: &'a mut Definition,
-    resource: Option<&str>,
-    name: Option<&str>,
+    resource: &str,
+    name: &str,
 ) -> Result<&'a mut Entity, Error> {
-    let resource = definition.resources.get_mut(resource.unwrap_or_default());
+    let resource = definition.resources.get_mut(resource);
     let resource = resource.ok_or_else(|| missing("Invalid Resource identifier specified"))?;
-    let method = resource.methods.get_mut(name.unwrap_or_default());
+    let method = resource.methods.get_mut(name);
     method.ok_or_else(no_method)
 }
 
@@ -66,7 +66,7 @@ pub(crate) async fn put_method(
     input: Sent<PutMethodRequest>,
 ) -> Result<Entity, Error> {
     let Sent { input, members } = input;
-    let name = input.http_method.unwrap_or_default();
+    let name = input.http_method;
     let mut method = Entity::from(Value::Object(members)).only(&[
         "apiKeyRequired",
         "authorizationScopes",
@@ -79,8 +79,8 @@ pub(crate) async fn put_method(
         "requestValidatorId",
     ]);
     method.set("apiKeyRequired", input.api_key_required == Some(true));
-    change(cx, input.rest_api_id.as_deref(), no_resource, |api| {
-        let id = input.resource_id.as_deref().unwrap_or_default();
+    change(cx, &input.rest_api_id, no_resource, |api| {
+        let id = input.resource_id.as_str();
         if !api.definition.resources.contains_key(id) {
             return Err(missing("Invalid Resource identifier specified"));
         }
@@ -158,8 +158,8 @@ fn check_models(definition: &Definition, models: Option<&Map<String, Value>>) ->
 }
 
 pub(crate) async fn get_method(cx: &Context, input: GetMethodRequest) -> Result<Entity, Error> {
-    let api = Api::open(cx, input.rest_api_id.as_deref(), no_resource).await?;
-    let (resource, name) = (input.resource_id.as_deref(), input.http_method.as_deref());
+    let api = Api::open(cx, &input.rest_api_id, no_resource).await?;
+    let (resource, name) = (input.resource_id.as_str(), input.http_method.as_str());
     method(&api.definition, resource, name).cloned()
 }
 
@@ -168,8 +168,8 @@ pub(crate) async fn update_method(
     input: UpdateMethodRequest,
 ) -> Result<Entity, Error> {
     let patches = patches::read(input.patch_operations.as_ref())?;
-    let (resource, name) = (input.resource_id.as_deref(), input.http_method.as_deref());
-    change(cx, input.rest_api_id.as_deref(), no_resource, |api| {
+    let (resource, name) = (input.resource_id.as_str(), input.http_method.as_str());
+    change(cx, &input.rest_api_id, no_resource, |api| {
         let mut new = method(&api.definition, resource, name)?.clone();
         patches::apply(&mut new, &patches, FIELDS, no_entry)?;
         check(&api.definition, &mut new)?;
@@ -188,17 +188,11 @@ fn no_entry(member: &str) -> Error {
 }
 
 pub(crate) async fn delete_method(cx: &Context, input: DeleteMethodRequest) -> Result<(), Error> {
-    let (resource, name) = (input.resource_id.as_deref(), input.http_method.as_deref());
-    change(cx, input.rest_api_id.as_deref(), no_resource, |api| {
+    let (resource, name) = (input.resource_id.as_str(), input.http_method.as_str());
+    change(cx, &input.rest_api_id, no_resource, |api| {
         method(&api.definition, resource, name)?;
-        let resource = api
-            .definition
-            .resources
-            .entry(resource.unwrap_or_default().to_owned());
-        resource
-            .or_default()
-            .methods
-            .remove(name.unwrap_or_default());
+        let resource = api.definition.resources.entry(resource.to_owned());
+        resource.or_default().methods.remove(name);
         Ok(())
     })
     .await
@@ -210,9 +204,9 @@ pub(crate) fn no_status() -> Error {
 }
 
 /// Returns a response out of a member that has them by status.
-pub(crate) fn response(of: &Entity, member: &str, status: Option<&str>) -> Result<Entity, Error> {
+pub(crate) fn response(of: &Entity, member: &str, status: &str) -> Result<Entity, Error> {
     let responses = of.map(member);
-    let found = responses.and_then(|responses| responses.get(status.unwrap_or_default()));
+    let found = responses.and_then(|responses| responses.get(status));
     found.cloned().map(Entity::from).ok_or_else(no_status)
 }
 
@@ -221,13 +215,13 @@ pub(crate) async fn put_method_response(
     input: Sent<PutMethodResponseRequest>,
 ) -> Result<Entity, Error> {
     let Sent { input, members } = input;
-    let (resource, name) = (input.resource_id.as_deref(), input.http_method.as_deref());
-    let status = input.status_code.unwrap_or_default();
+    let (resource, name) = (input.resource_id.as_str(), input.http_method.as_str());
+    let status = input.status_code;
     let response = Entity::from(Value::Object(members));
     let mut response = response.only(&["statusCode", "responseParameters", "responseModels"]);
     response.drop_empty("responseParameters");
     response.drop_empty("responseModels");
-    change(cx, input.rest_api_id.as_deref(), no_resource, |api| {
+    change(cx, &input.rest_api_id, no_resource, |api| {
         check_models(&api.definition, response.map("responseModels"))?;
         let method = method_mut(&mut api.definition, resource, name)?;
         let responses = method.map_mut("methodResponses");
@@ -244,10 +238,10 @@ pub(crate) async fn get_method_response(
     cx: &Context,
     input: GetMethodResponseRequest,
 ) -> Result<Entity, Error> {
-    let api = Api::open(cx, input.rest_api_id.as_deref(), no_resource).await?;
-    let (resource, name) = (input.resource_id.as_deref(), input.http_method.as_deref());
+    let api = Api::open(cx, &input.rest_api_id, no_resource).await?;
+    let (resource, name) = (input.resource_id.as_str(), input.http_method.as_str());
     let method = method(&api.definition, resource, name)?;
-    response(method, "methodResponses", input.status_code.as_deref())
+    response(method, "methodResponses", &input.status_code)
 }
 
 pub(crate) async fn update_method_response(
@@ -255,14 +249,14 @@ pub(crate) async fn update_method_response(
     input: UpdateMethodResponseRequest,
 ) -> Result<Entity, Error> {
     let patches = patches::read(input.patch_operations.as_ref())?;
-    let (resource, name) = (input.resource_id.as_deref(), input.http_method.as_deref());
-    change(cx, input.rest_api_id.as_deref(), no_resource, |api| {
+    let (resource, name) = (input.resource_id.as_str(), input.http_method.as_str());
+    change(cx, &input.rest_api_id, no_resource, |api| {
         let old = method(&api.definition, resource, name)?;
-        let mut new = response(old, "methodResponses", input.status_code.as_deref())?;
+        let mut new = response(old, "methodResponses", &input.status_code)?;
         patches::apply(&mut new, &patches, RESPONSE_FIELDS, no_entry)?;
         check_models(&api.definition, new.map("responseModels"))?;
         let method = method_mut(&mut api.definition, resource, name)?;
-        let status = input.status_code.clone().unwrap_or_default();
+        let status = input.status_code.clone();
         method
             .map_mut("methodResponses")
             .insert(status, new.clone().into());
@@ -275,11 +269,11 @@ pub(crate) async fn delete_method_response(
     cx: &Context,
     input: DeleteMethodResponseRequest,
 ) -> Result<(), Error> {
-    let (resource, name) = (input.resource_id.as_deref(), input.http_method.as_deref());
-    change(cx, input.rest_api_id.as_deref(), no_resource, |api| {
+    let (resource, name) = (input.resource_id.as_str(), input.http_method.as_str());
+    change(cx, &input.rest_api_id, no_resource, |api| {
         let method = method_mut(&mut api.definition, resource, name)?;
-        response(method, "methodResponses", input.status_code.as_deref())?;
-        let status = input.status_code.as_deref().unwrap_or_default();
+        response(method, "methodResponses", &input.status_code)?;
+        let status = input.status_code.as_str();
         method.map_mut("methodResponses").remove(status);
         method.drop_empty("methodResponses");
         Ok(())

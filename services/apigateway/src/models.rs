@@ -29,7 +29,7 @@ fn no_model(name: &str) -> Error {
 }
 
 pub(crate) async fn create_model(cx: &Context, input: CreateModelRequest) -> Result<Entity, Error> {
-    let name = input.name.unwrap_or_default();
+    let name = input.name;
     if name.is_empty() {
         return Err(bad("Model name must be non-empty"));
     }
@@ -42,7 +42,7 @@ pub(crate) async fn create_model(cx: &Context, input: CreateModelRequest) -> Res
         "id": new_id(cx, 6), "name": name, "schema": schema, "contentType": input.content_type,
         "description": input.description.filter(|text| !text.is_empty()),
     }));
-    change(cx, input.rest_api_id.as_deref(), no_api, |api| {
+    change(cx, &input.rest_api_id, no_api, |api| {
         let models = &mut api.definition.models;
         if models.contains_key(&name) {
             return Err(conflict("Model name already exists for this REST API"));
@@ -74,8 +74,8 @@ fn check_schema(schema: &str) -> Result<(), Error> {
 }
 
 pub(crate) async fn get_model(cx: &Context, input: GetModelRequest) -> Result<Entity, Error> {
-    let name = input.model_name.unwrap_or_default();
-    let api = Api::open(cx, input.rest_api_id.as_deref(), |_, _| no_model("")).await;
+    let name = input.model_name;
+    let api = Api::open(cx, &input.rest_api_id, |_, _| no_model("")).await;
     let api = api.map_err(|error| as_missing(error, no_model(&name)))?;
     let model = api.definition.models.get(&name);
     model.cloned().ok_or_else(|| no_model(&name))
@@ -90,17 +90,17 @@ fn as_missing(error: Error, part: Error) -> Error {
 }
 
 pub(crate) async fn get_models(cx: &Context, input: GetModelsRequest) -> Result<Items, Error> {
-    let api = Api::open(cx, input.rest_api_id.as_deref(), no_api).await?;
+    let api = Api::open(cx, &input.rest_api_id, no_api).await?;
     let models = api.definition.models.into_iter();
     Ok(page(models, input.position.as_deref(), input.limit))
 }
 
 pub(crate) async fn update_model(cx: &Context, input: UpdateModelRequest) -> Result<Entity, Error> {
     let patches = patches::read(input.patch_operations.as_ref())?;
-    let name = input.model_name.unwrap_or_default();
+    let name = input.model_name;
     let changed = change(
         cx,
-        input.rest_api_id.as_deref(),
+        &input.rest_api_id,
         |_, _| no_model(""),
         |api| {
             let model = api.definition.models.get_mut(&name);
@@ -116,10 +116,10 @@ pub(crate) async fn update_model(cx: &Context, input: UpdateModelRequest) -> Res
 }
 
 pub(crate) async fn delete_model(cx: &Context, input: DeleteModelRequest) -> Result<(), Error> {
-    let name = input.model_name.unwrap_or_default();
+    let name = input.model_name;
     let changed = change(
         cx,
-        input.rest_api_id.as_deref(),
+        &input.rest_api_id,
         |_, _| no_model(""),
         |api| {
             let mut methods = api.definition.methods();
@@ -156,7 +156,7 @@ pub(crate) async fn create_request_validator(
         "validateRequestParameters": input.validate_request_parameters == Some(true),
     }));
     let no_api = |_: &Context, _: &str| bad("Invalid REST API identifier specified");
-    change(cx, input.rest_api_id.as_deref(), no_api, |api| {
+    change(cx, &input.rest_api_id, no_api, |api| {
         api.definition
             .validators
             .insert(id.clone(), validator.clone());
@@ -169,8 +169,8 @@ pub(crate) async fn get_request_validator(
     cx: &Context,
     input: GetRequestValidatorRequest,
 ) -> Result<Entity, Error> {
-    let api = Api::open(cx, input.rest_api_id.as_deref(), no_validator).await?;
-    let id = input.request_validator_id.unwrap_or_default();
+    let api = Api::open(cx, &input.rest_api_id, no_validator).await?;
+    let id = input.request_validator_id;
     let found = api.definition.validators.get(&id);
     found.cloned().ok_or_else(|| no_validator(cx, &id))
 }
@@ -179,7 +179,7 @@ pub(crate) async fn get_request_validators(
     cx: &Context,
     input: GetRequestValidatorsRequest,
 ) -> Result<Items, Error> {
-    let api = Api::open(cx, input.rest_api_id.as_deref(), no_api).await?;
+    let api = Api::open(cx, &input.rest_api_id, no_api).await?;
     let validators = api.definition.validators.into_iter();
     Ok(page(validators, input.position.as_deref(), input.limit))
 }
@@ -189,8 +189,8 @@ pub(crate) async fn update_request_validator(
     input: UpdateRequestValidatorRequest,
 ) -> Result<Entity, Error> {
     let patches = patches::read(input.patch_operations.as_ref())?;
-    let id = input.request_validator_id.unwrap_or_default();
-    change(cx, input.rest_api_id.as_deref(), no_validator, |api| {
+    let id = input.request_validator_id;
+    change(cx, &input.rest_api_id, no_validator, |api| {
         let validator = api.definition.validators.get_mut(&id);
         let validator = validator.ok_or_else(|| no_validator(cx, &id))?;
         patches::replace_only(validator, &patches, VALIDATOR_FIELDS)?;
@@ -206,8 +206,8 @@ pub(crate) async fn delete_request_validator(
     cx: &Context,
     input: DeleteRequestValidatorRequest,
 ) -> Result<(), Error> {
-    let id = input.request_validator_id.unwrap_or_default();
-    change(cx, input.rest_api_id.as_deref(), no_validator, |api| {
+    let id = input.request_validator_id;
+    change(cx, &input.rest_api_id, no_validator, |api| {
         let mut methods = api.definition.methods();
         if methods.any(|(_, _, method)| method.text("requestValidatorId") == Some(&id)) {
             let text = "Cannot delete validator. It is in use by a method of the API.";

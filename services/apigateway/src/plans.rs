@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use hearth_kit::{Context, Error, New, Sent, too_many_writers};
 use serde_json::{Value, json};
 
+use crate::account::TAGS;
 use crate::documents::{ApiKey, PlanKey, Stage, UsagePlan};
 use crate::entity::{Entity, Items, limit, new_id, page};
 use crate::errors::{bad, conflict, missing, too_many};
@@ -42,7 +43,7 @@ pub(crate) async fn create_usage_plan(
     }
     check(&new)?;
     require_stages(cx, &new).await?;
-    let tags = input.tags.unwrap_or_default();
+    let tags = TAGS.create(input.tags)?;
     let mut plan = cx.plan();
     let refusal = too_many("Maximum number of usage plans for the account exceeded.");
     plan.fewer::<UsagePlan>("", PLANS_MAX, refusal);
@@ -115,7 +116,7 @@ pub(crate) async fn get_usage_plan(
     cx: &Context,
     input: GetUsagePlanRequest,
 ) -> Result<Entity, Error> {
-    let id = input.usage_plan_id.unwrap_or_default();
+    let id = input.usage_plan_id;
     let found = cx.get::<UsagePlan>(&id).await?.ok_or_else(no_plan)?;
     Ok(found.value.0.with_tags(&found.tags, true))
 }
@@ -150,7 +151,7 @@ pub(crate) async fn update_usage_plan(
     input: UpdateUsagePlanRequest,
 ) -> Result<Entity, Error> {
     let patches = patches::read(input.patch_operations.as_ref())?;
-    let id = input.usage_plan_id.unwrap_or_default();
+    let id = input.usage_plan_id;
     for mut plan in cx.attempts() {
         let mut found = cx.get::<UsagePlan>(&id).await?.ok_or_else(no_plan)?;
         for patch in &patches {
@@ -261,7 +262,7 @@ pub(crate) async fn delete_usage_plan(
     cx: &Context,
     input: DeleteUsagePlanRequest,
 ) -> Result<(), Error> {
-    let id = input.usage_plan_id.unwrap_or_default();
+    let id = input.usage_plan_id;
     let found = cx.get::<UsagePlan>(&id).await?.ok_or_else(no_plan)?;
     let mut keys = Vec::new();
     cx.each::<PlanKey>("", |key| {
@@ -286,9 +287,9 @@ pub(crate) async fn create_usage_plan_key(
     cx: &Context,
     input: CreateUsagePlanKeyRequest,
 ) -> Result<Entity, Error> {
-    let plan_id = input.usage_plan_id.unwrap_or_default();
-    let key_id = input.key_id.unwrap_or_default();
-    if input.key_type.as_deref() != Some("API_KEY") {
+    let plan_id = input.usage_plan_id;
+    let key_id = input.key_id;
+    if input.key_type != "API_KEY" {
         return Err(bad("Invalid KeyType specified. Valid options are API_KEY"));
     }
     let name = format!("{key_id}/{plan_id}");
@@ -321,8 +322,8 @@ pub(crate) async fn get_usage_plan_key(
     cx: &Context,
     input: GetUsagePlanKeyRequest,
 ) -> Result<Entity, Error> {
-    let key = input.key_id.unwrap_or_default();
-    let name = format!("{key}/{}", input.usage_plan_id.unwrap_or_default());
+    let key = input.key_id;
+    let name = format!("{key}/{}", input.usage_plan_id);
     cx.get::<PlanKey>(&name).await?.ok_or_else(no_plan_key)?;
     let key = cx.get::<ApiKey>(&key).await?.ok_or_else(no_plan_key)?;
     Ok(keys::of_plan(&key))
@@ -332,7 +333,7 @@ pub(crate) async fn get_usage_plan_keys(
     cx: &Context,
     input: GetUsagePlanKeysRequest,
 ) -> Result<Items, Error> {
-    let plan = input.usage_plan_id.unwrap_or_default();
+    let plan = input.usage_plan_id;
     let mut ids = Vec::new();
     cx.each::<PlanKey>("", |found| {
         let link = found.value.0;
@@ -357,8 +358,8 @@ pub(crate) async fn delete_usage_plan_key(
     cx: &Context,
     input: DeleteUsagePlanKeyRequest,
 ) -> Result<(), Error> {
-    let key = input.key_id.unwrap_or_default();
-    let name = format!("{key}/{}", input.usage_plan_id.unwrap_or_default());
+    let key = input.key_id;
+    let name = format!("{key}/{}", input.usage_plan_id);
     for mut plan in cx.attempts() {
         let found = cx.get::<PlanKey>(&name).await?.ok_or_else(no_plan_key)?;
         plan.delete(&found);

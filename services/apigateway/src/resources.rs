@@ -24,11 +24,11 @@ pub(crate) async fn create_resource(
 ) -> Result<Entity, Error> {
     let id = new_id(cx, 6);
     let resource = Resource {
-        parent: input.parent_id,
-        part: input.path_part.unwrap_or_default(),
+        parent: Some(input.parent_id),
+        part: input.path_part,
         ..Resource::default()
     };
-    change(cx, input.rest_api_id.as_deref(), no_resource, |api| {
+    change(cx, &input.rest_api_id, no_resource, |api| {
         let definition = &mut api.definition;
         check(definition, &id, &resource)?;
         if definition.resources.len() >= RESOURCES_MAX {
@@ -131,8 +131,8 @@ fn embedded(embed: Option<&Vec<String>>) -> Embedded {
 }
 
 pub(crate) async fn get_resource(cx: &Context, input: GetResourceRequest) -> Result<Entity, Error> {
-    let api = Api::open(cx, input.rest_api_id.as_deref(), no_resource).await?;
-    let id = input.resource_id.unwrap_or_default();
+    let api = Api::open(cx, &input.rest_api_id, no_resource).await?;
+    let id = input.resource_id;
     if !api.definition.resources.contains_key(&id) {
         return Err(bad_resource());
     }
@@ -143,7 +143,7 @@ pub(crate) async fn get_resources(
     cx: &Context,
     input: GetResourcesRequest,
 ) -> Result<Items, Error> {
-    let api = Api::open(cx, input.rest_api_id.as_deref(), no_api).await?;
+    let api = Api::open(cx, &input.rest_api_id, no_api).await?;
     let embedded = embedded(input.embed.as_ref());
     let ids = api.definition.resources.keys();
     let all = ids.map(|id| {
@@ -158,8 +158,8 @@ pub(crate) async fn update_resource(
     input: UpdateResourceRequest,
 ) -> Result<Entity, Error> {
     let patches = patches::read(input.patch_operations.as_ref())?;
-    let id = input.resource_id.unwrap_or_default();
-    change(cx, input.rest_api_id.as_deref(), no_resource, |api| {
+    let id = input.resource_id;
+    change(cx, &input.rest_api_id, no_resource, |api| {
         let definition = &mut api.definition;
         let old = definition.resources.get(&id).ok_or_else(bad_resource)?;
         if old.parent.is_none()
@@ -188,8 +188,8 @@ pub(crate) async fn delete_resource(
     cx: &Context,
     input: DeleteResourceRequest,
 ) -> Result<(), Error> {
-    let id = input.resource_id.unwrap_or_default();
-    change(cx, input.rest_api_id.as_deref(), no_resource, |api| {
+    let id = input.resource_id;
+    change(cx, &input.rest_api_id, no_resource, |api| {
         let definition = &mut api.definition;
         let resource = definition.resources.get(&id).ok_or_else(bad_resource)?;
         if resource.parent.is_none() {

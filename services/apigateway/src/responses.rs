@@ -95,7 +95,7 @@ pub(crate) async fn put_gateway_response(
     input: Sent<PutGatewayResponseRequest>,
 ) -> Result<Entity, Error> {
     let Sent { input, members } = input;
-    let kind = input.response_type.unwrap_or_default();
+    let kind = input.response_type;
     let given = Entity::from(Value::Object(members));
     let given = given.only(&["statusCode", "responseParameters", "responseTemplates"]);
     let mut new = default();
@@ -105,7 +105,7 @@ pub(crate) async fn put_gateway_response(
             .iter()
             .map(|(name, value)| (name.clone(), value.clone())),
     );
-    change(cx, input.rest_api_id.as_deref(), no_api, |api| {
+    change(cx, &input.rest_api_id, no_api, |api| {
         api.definition.responses.insert(kind.clone(), new.clone());
         Ok(shown(&api.definition, &kind))
     })
@@ -116,8 +116,8 @@ pub(crate) async fn get_gateway_response(
     cx: &Context,
     input: GetGatewayResponseRequest,
 ) -> Result<Entity, Error> {
-    let api = Api::open(cx, input.rest_api_id.as_deref(), no_api).await?;
-    let kind = input.response_type.unwrap_or_default();
+    let api = Api::open(cx, &input.rest_api_id, no_api).await?;
+    let kind = input.response_type;
     Ok(shown(&api.definition, &kind))
 }
 
@@ -125,7 +125,7 @@ pub(crate) async fn get_gateway_responses(
     cx: &Context,
     input: GetGatewayResponsesRequest,
 ) -> Result<Items, Error> {
-    let api = Api::open(cx, input.rest_api_id.as_deref(), no_api).await?;
+    let api = Api::open(cx, &input.rest_api_id, no_api).await?;
     let kinds = TYPES.iter().map(|(kind, _)| *kind);
     let all = kinds.map(|kind| (kind.to_owned(), shown(&api.definition, kind)));
     Ok(page(all, input.position.as_deref(), input.limit))
@@ -136,8 +136,8 @@ pub(crate) async fn update_gateway_response(
     input: UpdateGatewayResponseRequest,
 ) -> Result<Entity, Error> {
     let patches = patches::read(input.patch_operations.as_ref())?;
-    let kind = input.response_type.unwrap_or_default();
-    change(cx, input.rest_api_id.as_deref(), no_api, |api| {
+    let kind = input.response_type;
+    change(cx, &input.rest_api_id, no_api, |api| {
         let own = api.definition.responses.get(&kind);
         let mut new = own.cloned().unwrap_or_else(default);
         new.set("defaultResponse", false);
@@ -166,8 +166,8 @@ pub(crate) async fn delete_gateway_response(
     cx: &Context,
     input: DeleteGatewayResponseRequest,
 ) -> Result<(), Error> {
-    let kind = input.response_type.unwrap_or_default();
-    change(cx, input.rest_api_id.as_deref(), no_api, |api| {
+    let kind = input.response_type;
+    change(cx, &input.rest_api_id, no_api, |api| {
         let removed = api.definition.responses.remove(&kind);
         let removed = removed.map(|_| ());
         removed.ok_or_else(|| missing("Gateway response type not defined on api"))

@@ -8,7 +8,7 @@ use hearth_kit::{Context, Error, New, Plan, Sent, too_many_writers};
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use crate::account::log_role;
+use crate::account::{TAGS, log_role};
 use crate::definition::{Api, Definition};
 use crate::documents::{Deployment, Stage};
 use crate::entity::{Entity, now};
@@ -41,7 +41,7 @@ pub(crate) async fn create_stage(
     input: Sent<CreateStageRequest>,
 ) -> Result<Entity, Error> {
     let Sent { input, members } = input;
-    let api = Api::open(cx, input.rest_api_id.as_deref(), no_api).await?;
+    let api = Api::open(cx, &input.rest_api_id, no_api).await?;
     let mut stage = Entity::from(Value::Object(members));
     stage.remove("restApiId");
     stage.remove("tags");
@@ -52,7 +52,7 @@ pub(crate) async fn create_stage(
         canary.entry("percentTraffic").or_insert(json!(0.0));
         canary.entry("useStageCache").or_insert(false.into());
     }
-    let tags = input.tags.unwrap_or_default();
+    let tags = TAGS.create(input.tags)?;
     let name = format!(
         "{}/{}",
         api.id(),
@@ -187,8 +187,8 @@ pub(crate) async fn get_stage(cx: &Context, input: GetStageRequest) -> Result<En
     Ok(found.value.0.with_tags(&found.tags, false))
 }
 
-fn name(api: Option<String>, stage: Option<String>) -> String {
-    format!("{}/{}", api.unwrap_or_default(), stage.unwrap_or_default())
+fn name(api: String, stage: String) -> String {
+    format!("{}/{}", api, stage)
 }
 
 /// The stages of an API.
@@ -202,7 +202,7 @@ impl Output for Stages {
 }
 
 pub(crate) async fn get_stages(cx: &Context, input: GetStagesRequest) -> Result<Stages, Error> {
-    let api = Api::open(cx, input.rest_api_id.as_deref(), no_api).await?;
+    let api = Api::open(cx, &input.rest_api_id, no_api).await?;
     let wanted = input.deployment_id;
     let mut item = Vec::new();
     cx.each::<Stage>(&format!("{}/", api.id()), |found| {
@@ -217,7 +217,7 @@ pub(crate) async fn get_stages(cx: &Context, input: GetStagesRequest) -> Result<
 
 pub(crate) async fn update_stage(cx: &Context, input: UpdateStageRequest) -> Result<Entity, Error> {
     let patches = patches::read(input.patch_operations.as_ref())?;
-    let api = input.rest_api_id.clone().unwrap_or_default();
+    let api = input.rest_api_id.clone();
     let name = name(input.rest_api_id, input.stage_name);
     for mut plan in cx.attempts() {
         let mut found = cx.get::<Stage>(&name).await?.ok_or_else(no_stage)?;

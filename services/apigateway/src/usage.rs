@@ -211,19 +211,19 @@ async fn add(cx: &Context, counted: &[(String, i64, i64)]) -> Result<(), Error> 
 }
 
 /// Returns the number of a day that is written as `2026-12-31`.
-fn read_day(text: Option<&str>) -> Result<i64, Error> {
+fn read_day(text: &str) -> Result<i64, Error> {
     let format = format_description!("[year]-[month]-[day]");
-    let date = Date::parse(text.unwrap_or_default(), format);
+    let date = Date::parse(text, format);
     let date = date.map_err(|_| bad("Invalid date specified. The format is YYYY-MM-DD"))?;
     Ok(date.midnight().assume_utc().unix_timestamp() / 86_400)
 }
 
 pub(crate) async fn get_usage(cx: &Context, input: GetUsageRequest) -> Result<Usage, Error> {
-    let id = input.usage_plan_id.unwrap_or_default();
+    let id = input.usage_plan_id;
     let plan = cx.get::<UsagePlan>(&id).await?.ok_or_else(no_plan)?;
     let quota = Quota::new(plan.value.0.map("quota"));
-    let first = read_day(input.start_date.as_deref())?;
-    let last = read_day(input.end_date.as_deref())?;
+    let first = read_day(&input.start_date)?;
+    let last = read_day(&input.end_date)?;
     if !(0..DAYS_MAX).contains(&(last - first)) {
         return Err(bad(
             "The end date must be at most 90 days after the start date",
@@ -246,8 +246,8 @@ pub(crate) async fn get_usage(cx: &Context, input: GetUsageRequest) -> Result<Us
     .await?;
     Ok(Usage {
         usage_plan_id: Some(id),
-        start_date: input.start_date,
-        end_date: input.end_date,
+        start_date: Some(input.start_date),
+        end_date: Some(input.end_date),
         position: None,
         items: Some(items),
     })
@@ -256,10 +256,7 @@ pub(crate) async fn get_usage(cx: &Context, input: GetUsageRequest) -> Result<Us
 /// Grants more requests in the present period, or fewer: the patch replaces `/remaining`.
 pub(crate) async fn update_usage(cx: &Context, input: UpdateUsageRequest) -> Result<Usage, Error> {
     let patches = patches::read(input.patch_operations.as_ref())?;
-    let (id, key) = (
-        input.usage_plan_id.unwrap_or_default(),
-        input.key_id.unwrap_or_default(),
-    );
+    let (id, key) = (input.usage_plan_id, input.key_id);
     let name = format!("{key}/{id}");
     let plan = cx.get::<UsagePlan>(&id).await?.ok_or_else(no_plan)?;
     let no_key = || missing("Invalid API Key identifier specified");

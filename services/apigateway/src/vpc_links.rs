@@ -19,10 +19,10 @@ pub(crate) async fn create_vpc_link(
     _: &Context,
     input: CreateVpcLinkRequest,
 ) -> Result<Entity, Error> {
-    if input.name.unwrap_or_default().is_empty() {
+    if input.name.is_empty() {
         return Err(bad("Name cannot be empty"));
     }
-    let arns = input.target_arns.unwrap_or_default();
+    let arns = input.target_arns;
     if let Some(arn) = arns.iter().find(|arn| !arn.starts_with("arn:")) {
         return Err(bad(format!("Invalid ARN. ARN is not well formed {arn}")));
     }

@@ -4,15 +4,15 @@ use std::collections::BTreeMap;
 
 use hearth_aws_apis::roles::RoleUses;
 use hearth_aws_protocol::wire::{Answer, Members};
-use hearth_kit::{Context, Error, Found, New, Running};
+use hearth_kit::{Context, Error, Found, New, Running, TagError, TagRequest, TagRules, Tags};
 use serde_json::{Value, json};
 
 use crate::answers::{answer, bad_request, list, not_found, too_many, written};
 use crate::change::{Changing, change, id};
-use crate::documents::{Api, Definition, Deployment, Kind, Object, Stage, pairs, text};
+use crate::documents::{Api, Definition, Deployment, Domain, Kind, Object, Stage, pairs, text};
 use crate::parts::limits;
 use crate::program::route_key;
-use crate::{rules, stages, tags};
+use crate::{rules, stages};
 
 /// The length of the IDs.
 const ID: usize = 10;
@@ -101,7 +101,7 @@ pub(crate) async fn make(
     mut members: Object,
     definition: Definition,
 ) -> Result<Found<Api>, Error> {
-    let tags = tags::checked(pairs(members.remove("Tags").as_ref()))?;
+    let tags = TAGS.create(Some(pairs(members.remove("Tags").as_ref())))?;
     check(&members)?;
     let is_websocket = text(&members, "ProtocolType") == Some("WEBSOCKET");
     if is_websocket && !members.contains_key("RouteSelectionExpression") {
@@ -179,7 +179,7 @@ pub(crate) fn shown(cx: &Context, found: Found<Api>) -> Object {
         "ApiEndpoint".to_owned(),
         endpoint(cx, &found.name, &members).into(),
     );
-    members.insert("Tags".to_owned(), tags::shown(&found.tags));
+    members.insert("Tags".to_owned(), json!(found.tags));
     members
 }
 
@@ -313,4 +313,27 @@ pub(crate) fn delete<'a>(cx: &'a Context, _: &'static str, members: Members) -> 
         }
         Err(hearth_kit::too_many_writers())
     })
+}
+
+pub(crate) const TAGS: TagRules = TagRules::new(|error| match error {
+    TagError::TooMany => bad_request("A resource can have at most 50 tags."),
+    _ => bad_request(error.to_string()),
+});
+
+/// Changes or lists the tags of a resource such as `arn:aws:apigateway:REGION::/apis/ID`.
+pub(crate) async fn tags(cx: &Context, request: TagRequest) -> Result<Tags, Error> {
+    let arn = &request.resource;
+    let path = arn.split_once("::/").map_or("", |(_, path)| path);
+    let tags = match path.split('/').collect::<Vec<_>>()[..] {
+        ["apis", id] => cx.apply_tags::<Api>(id, &request).await,
+        ["apis", id, "stages", stage] => {
+            cx.apply_tags::<Stage>(&format!("{id}/{stage}"), &request)
+                .await
+        }
+        ["domainnames", name] => cx.apply_tags::<Domain>(name, &request).await,
+        _ => Err(bad_request(format!(
+            "Invalid resource ARN specified: {arn}"
+        ))),
+    };
+    tags?.ok_or_else(|| not_found("resource", arn))
 }

@@ -5,13 +5,13 @@ use std::collections::BTreeMap;
 use hearth_aws_apis::domains::{DomainError, check_name};
 use hearth_aws_protocol::wire::{Answer, Members};
 use hearth_kit::{Context, Error, Found, New, Running, Stored as _, too_many_writers};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::answers::{answer, bad_request, conflict, list, not_found, too_many};
+use crate::apis::TAGS;
 use crate::change::id;
 use crate::documents::{Api, Domain, Object, Stage, pairs, text};
 use crate::parts::limits;
-use crate::tags;
 
 /// The highest number of domains of an account, and of mappings of a domain. Sources:
 /// <https://docs.aws.amazon.com/apigateway/latest/developerguide/api-gateway-account-level-limits-table.html>
@@ -34,7 +34,7 @@ fn shown(cx: &Context, found: &Found<Domain>) -> Object {
         cx.region, found.name
     );
     members.insert("DomainNameArn".to_owned(), arn.into());
-    members.insert("Tags".to_owned(), tags::shown(&found.tags));
+    members.insert("Tags".to_owned(), json!(found.tags));
     members
 }
 
@@ -96,7 +96,7 @@ pub(crate) fn create<'a>(
             DomainError::Taken => conflict("The domain name you provided already exists."),
         })?;
         check_supported(&members)?;
-        let tags = tags::checked(pairs(members.remove("Tags").as_ref()))?;
+        let tags = TAGS.create(Some(pairs(members.remove("Tags").as_ref())))?;
         members.insert("DomainName".to_owned(), name.clone().into());
         members.insert(
             "ApiMappingSelectionExpression".to_owned(),

@@ -21,7 +21,6 @@ mod rules;
 mod settings;
 mod sockets;
 mod stages;
-mod tags;
 #[cfg(test)]
 mod tests;
 
@@ -64,9 +63,11 @@ pub fn service() -> Service {
         .on_each(&["ImportApi"], openapi::import)
         .on_each(&["ReimportApi"], openapi::reimport)
         .on_each(&["ExportApi"], openapi::export)
-        .on_each(&["TagResource"], tags::tag)
-        .on_each(&["UntagResource"], tags::untag)
-        .on_each(&["GetTags"], tags::get)
+        .on_tags(
+            &["TagResource", "UntagResource", "GetTags"],
+            apis::TAGS,
+            |cx, request| Box::pin(apis::tags(cx, request)),
+        )
 }
 
 fn on_stages(service: Service) -> Service {

@@ -6,11 +6,11 @@ use hearth_kit::{Context, Error, Found, New, Running, too_many_writers};
 use serde_json::{Value, json};
 
 use crate::answers::{answer, bad_request, conflict, list, not_found, too_many, written};
+use crate::apis::TAGS;
 use crate::change::{Changing, STAGES_MAX};
 use crate::deployments::existing;
 use crate::documents::{Api, Deployment, Object, Stage, pairs, text};
 use crate::parts::limits;
-use crate::tags;
 
 pub(crate) fn member(members: &Object, name: &str) -> String {
     text(members, name).unwrap_or_default().to_owned()
@@ -18,7 +18,7 @@ pub(crate) fn member(members: &Object, name: &str) -> String {
 
 fn shown(found: &Found<Stage>) -> Object {
     let mut members = found.value.0.clone();
-    members.insert("Tags".to_owned(), tags::shown(&found.tags));
+    members.insert("Tags".to_owned(), json!(found.tags));
     members
 }
 
@@ -73,7 +73,7 @@ async fn authorize_change(
 /// Creates a stage. An automatic stage is deployed at once.
 pub(crate) async fn make(cx: &Context, api: &str, stage: Object) -> Result<Object, Error> {
     let mut stage = stage;
-    let tags = tags::checked(pairs(stage.remove("Tags").as_ref()))?;
+    let tags = TAGS.create(Some(pairs(stage.remove("Tags").as_ref())))?;
     let now = written(cx.platform.unix_ms());
     let defaults = json!({
         "CreatedDate": now, "LastUpdatedDate": now, "StageVariables": {}, "RouteSettings": {},
@@ -112,7 +112,7 @@ pub(crate) async fn make(cx: &Context, api: &str, stage: Object) -> Result<Objec
             secret: None,
         })?;
         if cx.commit(plan).await? {
-            new.0.insert("Tags".to_owned(), tags::shown(&tags));
+            new.0.insert("Tags".to_owned(), json!(tags));
             return Ok(new.0);
         }
     }

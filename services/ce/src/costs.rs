@@ -99,11 +99,11 @@ pub(crate) async fn get_cost_and_usage(
     cx: &Context,
     input: GetCostAndUsageRequest,
 ) -> Result<GetCostAndUsageResponse, Error> {
-    let granularity = input.granularity.unwrap_or_default();
+    let granularity = input.granularity;
     let now_s = cx.platform.unix_ms() / 1_000;
-    let interval = input.time_period.unwrap_or_default();
+    let interval = input.time_period;
     let period = Period::read(&interval, &granularity, now_s)?;
-    let metrics = input.metrics.unwrap_or_default();
+    let metrics = input.metrics;
     let groups = input.group_by.unwrap_or_default();
     check(&metrics, &groups)?;
     let from_s = match input.next_page_token.as_deref() {

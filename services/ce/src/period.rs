@@ -20,8 +20,7 @@ pub(crate) struct Period {
 }
 
 /// Reads `2026-12-01` or `2026-12-01T15:00:00Z`.
-fn seconds(text: Option<&str>) -> Option<u64> {
-    let text = text?;
+fn seconds(text: &str) -> Option<u64> {
     let time = match text.contains('T') {
         true => OffsetDateTime::parse(text, &Rfc3339).ok()?,
         false => {
@@ -39,7 +38,7 @@ impl Period {
         granularity: &str,
         now_s: u64,
     ) -> Result<Self, Error> {
-        let times = [&interval.start, &interval.end].map(|text| seconds(text.as_deref()));
+        let times = [&interval.start, &interval.end].map(|text| seconds(text));
         let [Some(start_s), Some(end_s)] = times else {
             return Err(invalid("Start and end are dates such as 2017-01-01."));
         };
@@ -90,8 +89,8 @@ impl Period {
             }
         };
         DateInterval {
-            start: Some(text(start_s)),
-            end: Some(text(end_s)),
+            start: text(start_s),
+            end: text(end_s),
         }
     }
 }
@@ -105,14 +104,14 @@ mod tests {
 
     fn spans(start: &str, end: &str, granularity: &str) -> Result<Vec<String>, String> {
         let interval = DateInterval {
-            start: Some(start.to_owned()),
-            end: Some(end.to_owned()),
+            start: start.to_owned(),
+            end: end.to_owned(),
         };
         let period = Period::read(&interval, granularity, NOW_S);
         let period = period.map_err(|error| error.message().to_owned())?;
         let last = period.limits_s.last().copied().unwrap();
         let starts = period.limits_s.iter();
-        let starts = starts.map(|at_s| period.interval(*at_s, last).start.unwrap());
+        let starts = starts.map(|at_s| period.interval(*at_s, last).start);
         Ok(starts.collect())
     }
 

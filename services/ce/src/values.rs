@@ -17,7 +17,7 @@ const PAGE: usize = 1_000;
 
 /// The part of a request that both operations have.
 struct Asked {
-    time_period: Option<DateInterval>,
+    time_period: DateInterval,
     filter: Option<Expression>,
     search: Option<String>,
     token: Option<String>,
@@ -39,11 +39,8 @@ impl Asked {
         has_tags: bool,
         of: impl Fn(&Line) -> Result<Vec<String>, Error> + Send,
     ) -> Result<Found, Error> {
-        let interval = self.time_period.unwrap_or_default();
-        let has_hours = interval
-            .start
-            .as_ref()
-            .is_some_and(|start| start.contains('T'));
+        let interval = self.time_period;
+        let has_hours = interval.start.contains('T');
         let granularity = if has_hours { "HOURLY" } else { "MONTHLY" };
         let now_s = cx.platform.unix_ms() / 1_000;
         let period = Period::read(&interval, granularity, now_s)?;
@@ -83,7 +80,7 @@ pub(crate) async fn get_dimension_values(
     cx: &Context,
     input: GetDimensionValuesRequest,
 ) -> Result<GetDimensionValuesResponse, Error> {
-    let dimension = input.dimension.unwrap_or_default();
+    let dimension = input.dimension;
     let asked = Asked {
         time_period: input.time_period,
         filter: input.filter,

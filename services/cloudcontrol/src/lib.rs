@@ -136,9 +136,9 @@ async fn create_resource(
     cx: &Context,
     input: CreateResourceInput,
 ) -> Result<CreateResourceOutput, Error> {
-    let kind = input.type_name.unwrap_or_default();
+    let kind = input.type_name;
     let schema = schema(&kind, "CREATE")?;
-    let properties = object(&input.desired_state.unwrap_or_default(), "DesiredState")?;
+    let properties = object(&input.desired_state, "DesiredState")?;
     let unknown = properties
         .keys()
         .find(|name| !schema.properties.contains(name));
@@ -186,11 +186,11 @@ async fn update_resource(
     cx: &Context,
     input: UpdateResourceInput,
 ) -> Result<UpdateResourceOutput, Error> {
-    let (kind, role) = (input.type_name.unwrap_or_default(), input.role_arn);
-    let identifier = input.identifier.unwrap_or_default();
+    let (kind, role) = (input.type_name, input.role_arn);
+    let identifier = input.identifier;
     let acting = requests::acting(cx, role.as_ref())?;
     let (_, found) = read(&acting, (&kind, "UPDATE"), &identifier).await?;
-    let patch: Patch = hearth_core::json::from_str(&input.patch_document.unwrap_or_default())
+    let patch: Patch = hearth_core::json::from_str(&input.patch_document)
         .map_err(|error| invalid(format!("PatchDocument is not a JSON patch: {error}")))?;
     let before = found.properties.clone();
     let mut state = Value::Object(before.clone());
@@ -217,8 +217,8 @@ async fn delete_resource(
     cx: &Context,
     input: DeleteResourceInput,
 ) -> Result<DeleteResourceOutput, Error> {
-    let (kind, role) = (input.type_name.unwrap_or_default(), input.role_arn);
-    let identifier = input.identifier.unwrap_or_default();
+    let (kind, role) = (input.type_name, input.role_arn);
+    let identifier = input.identifier;
     let acting = requests::acting(cx, role.as_ref())?;
     let (_, found) = read(&acting, (&kind, "DELETE"), &identifier).await?;
     let change = Change::Delete(found);
@@ -236,9 +236,9 @@ fn description(schema: &Schema, properties: Map<String, Value>) -> ResourceDescr
 }
 
 async fn get_resource(cx: &Context, input: GetResourceInput) -> Result<GetResourceOutput, Error> {
-    let kind = input.type_name.unwrap_or_default();
+    let kind = input.type_name;
     let acting = requests::acting(cx, input.role_arn.as_ref())?;
-    let identifier = input.identifier.unwrap_or_default();
+    let identifier = input.identifier;
     let (schema, found) = read(&acting, (&kind, "READ"), &identifier).await?;
     Ok(GetResourceOutput {
         resource_description: Some(description(schema, found.properties)),
@@ -250,7 +250,7 @@ async fn list_resources(
     cx: &Context,
     input: ListResourcesInput,
 ) -> Result<ListResourcesOutput, Error> {
-    let kind = input.type_name.unwrap_or_default();
+    let kind = input.type_name;
     let schema = schema(&kind, "LIST")?;
     let acting = requests::acting(cx, input.role_arn.as_ref())?;
     let model = match input.resource_model {
@@ -278,7 +278,7 @@ async fn get_resource_request_status(
     cx: &Context,
     input: GetResourceRequestStatusInput,
 ) -> Result<GetResourceRequestStatusOutput, Error> {
-    let token = input.request_token.unwrap_or_default();
+    let token = input.request_token;
     let progress = requests::progress(cx, &token).await?;
     let progress = progress.ok_or_else(|| no_such_request(&token))?;
     Ok(GetResourceRequestStatusOutput {
@@ -316,7 +316,7 @@ async fn cancel_resource_request(
     cx: &Context,
     input: CancelResourceRequestInput,
 ) -> Result<CancelResourceRequestOutput, Error> {
-    let token = input.request_token.unwrap_or_default();
+    let token = input.request_token;
     let progress = requests::cancel(cx, &token).await?;
     Ok(CancelResourceRequestOutput {
         progress_event: Some(event(progress.ok_or_else(|| no_such_request(&token))?)),

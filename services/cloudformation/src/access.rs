@@ -60,7 +60,7 @@ pub(crate) fn authorize<'a>(
             return Ok(());
         }
         let arns = Vec::from_iter(stack_arn(cx, members).await?);
-        cx.check_operation("cloudformation", operation, members, &arns)
+        cx.check_operation("cloudformation", operation, &arns)
     })
 }
 

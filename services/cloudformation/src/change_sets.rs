@@ -27,10 +27,7 @@ pub(crate) async fn create_change_set(
     cx: &Context,
     input: CreateChangeSetInput,
 ) -> Result<CreateChangeSetOutput, Error> {
-    let (name, set) = (
-        input.stack_name.unwrap_or_default(),
-        input.change_set_name.unwrap_or_default(),
-    );
+    let (name, set) = (input.stack_name, input.change_set_name);
     check_role(cx, input.role_arn.as_ref())?;
     let found = find(cx, &name)
         .await?
@@ -285,7 +282,7 @@ pub(crate) async fn describe_change_set(
     cx: &Context,
     input: DescribeChangeSetInput,
 ) -> Result<DescribeChangeSetOutput, Error> {
-    let name = input.change_set_name.unwrap_or_default();
+    let name = input.change_set_name;
     let (stack, found) = named(cx, input.stack_name.as_deref(), &name).await?;
     let set = found.value;
     let changes = set.changes.load(cx, stack.unique()).await?;
@@ -336,7 +333,7 @@ pub(crate) async fn execute_change_set(
     cx: &Context,
     input: ExecuteChangeSetInput,
 ) -> Result<ExecuteChangeSetOutput, Error> {
-    let name = input.change_set_name.unwrap_or_default();
+    let name = input.change_set_name;
     let (stack, found) = named(cx, input.stack_name.as_deref(), &name).await?;
     if found.value.execution != "AVAILABLE" {
         let text = format!(
@@ -384,7 +381,7 @@ pub(crate) async fn delete_change_set(
     cx: &Context,
     input: DeleteChangeSetInput,
 ) -> Result<DeleteChangeSetOutput, Error> {
-    let name = input.change_set_name.unwrap_or_default();
+    let name = input.change_set_name;
     match named(cx, input.stack_name.as_deref(), &name).await {
         Ok((_, found)) => {
             let mut plan = cx.plan();
@@ -401,7 +398,7 @@ pub(crate) async fn list_change_sets(
     cx: &Context,
     input: ListChangeSetsInput,
 ) -> Result<ListChangeSetsOutput, Error> {
-    let name = input.stack_name.unwrap_or_default();
+    let name = input.stack_name;
     let stack = find(cx, &name).await?;
     let stack = stack.ok_or_else(|| invalid(format!("Stack [{name}] does not exist")))?;
     let mut summaries = Vec::new();

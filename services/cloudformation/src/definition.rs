@@ -98,10 +98,7 @@ pub(crate) async fn prepare(
         }
     }
     let tags = match asked.tags {
-        Some(tags) => tags
-            .into_iter()
-            .filter_map(|tag| Some((tag.key?, tag.value?)))
-            .collect(),
+        Some(tags) => tags.into_iter().map(Into::into).collect(),
         None => current
             .map(|current| current.tags.clone())
             .unwrap_or_default(),

@@ -33,8 +33,8 @@ pub(crate) fn parameters(definition: &Definition) -> Option<Vec<Parameter>> {
 
 pub(crate) fn tags(definition: &Definition) -> Option<Vec<Tag>> {
     let tags = definition.tags.iter().map(|(key, value)| Tag {
-        key: Some(key.clone()),
-        value: Some(value.clone()),
+        key: key.clone(),
+        value: value.clone(),
     });
     Some(tags.collect())
 }
@@ -189,10 +189,10 @@ pub(crate) async fn describe_stack_resource(
     cx: &Context,
     input: DescribeStackResourceInput,
 ) -> Result<DescribeStackResourceOutput, Error> {
-    let stack_name = input.stack_name.unwrap_or_default();
+    let stack_name = input.stack_name;
     let stack = find(cx, &stack_name).await?;
     let stack = stack.ok_or_else(|| invalid(format!("Stack '{stack_name}' does not exist")))?;
-    let name = input.logical_resource_id.unwrap_or_default();
+    let name = input.logical_resource_id;
     let resource = resource(cx, &stack, &name).await?;
     Ok(DescribeStackResourceOutput {
         stack_resource_detail: Some(StackResourceDetail {
@@ -288,7 +288,7 @@ pub(crate) async fn list_stack_resources(
     cx: &Context,
     input: ListStackResourcesInput,
 ) -> Result<ListStackResourcesOutput, Error> {
-    let name = input.stack_name.unwrap_or_default();
+    let name = input.stack_name;
     let stack = match find(cx, &name).await? {
         Some(stack) => stack,
         None => live(cx, &name)

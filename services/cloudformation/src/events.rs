@@ -94,7 +94,7 @@ pub(crate) async fn describe_stack_events(
     cx: &Context,
     input: DescribeStackEventsInput,
 ) -> Result<DescribeStackEventsOutput, Error> {
-    let name = input.stack_name.unwrap_or_default();
+    let name = input.stack_name;
     let stack = find(cx, &name)
         .await?
         .ok_or_else(|| crate::invalid(format!("Stack [{name}] does not exist")))?;

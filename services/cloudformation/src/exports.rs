@@ -101,7 +101,7 @@ pub(crate) async fn list_imports(
     cx: &Context,
     input: ListImportsInput,
 ) -> Result<ListImportsOutput, Error> {
-    let export = input.export_name.unwrap_or_default();
+    let export = input.export_name;
     let imports = importers(cx, &export).await?;
     if imports.is_empty() {
         return Err(invalid(format!(

@@ -97,8 +97,8 @@ pub(crate) fn identifiers(
 ) -> Result<BTreeMap<String, Map<String, Value>>, Error> {
     let mut found = BTreeMap::new();
     for one in given {
-        let kind = one.resource_type.unwrap_or_default();
-        let name = one.logical_resource_id.unwrap_or_default();
+        let kind = one.resource_type;
+        let name = one.logical_resource_id;
         let declared = template.resource(&name).filter(|known| known.kind == kind);
         let declared = declared.ok_or_else(|| {
             let text =
@@ -111,7 +111,7 @@ pub(crate) fn identifiers(
                 format!("Resources [{name}] must have a DeletionPolicy attribute to be imported");
             return Err(invalid(text));
         }
-        let identifier = one.resource_identifier.unwrap_or_default();
+        let identifier = one.resource_identifier;
         let is_whole = schema
             .identifier
             .iter()

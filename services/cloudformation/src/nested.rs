@@ -35,17 +35,13 @@ fn parameters(job: &Job<'_>) -> Vec<Parameter> {
 
 fn tags(job: &Job<'_>) -> Vec<Tag> {
     let tags = job.tags().into_iter();
-    tags.map(|(key, value)| Tag {
-        key: Some(key),
-        value: Some(value),
-    })
-    .collect()
+    tags.map(|(key, value)| Tag { key, value }).collect()
 }
 
 pub(crate) async fn create(job: &Job<'_>) -> Result<Physical, Failure> {
     let name = job.name("", 128);
     let input = CreateStackInput {
-        stack_name: Some(name.clone()),
+        stack_name: name.clone(),
         template_url: job.text("TemplateURL"),
         parameters: Some(parameters(job)),
         capabilities: Some(CAPABILITIES.map(str::to_owned).to_vec()),
@@ -70,7 +66,7 @@ pub(crate) async fn create(job: &Job<'_>) -> Result<Physical, Failure> {
 pub(crate) async fn update(job: &Job<'_>) -> Result<Physical, Failure> {
     let name = text(&job.handle("Name"));
     let input = UpdateStackInput {
-        stack_name: Some(name.clone()),
+        stack_name: name.clone(),
         template_url: job.text("TemplateURL"),
         parameters: Some(parameters(job)),
         capabilities: Some(CAPABILITIES.map(str::to_owned).to_vec()),
@@ -87,7 +83,7 @@ pub(crate) async fn update(job: &Job<'_>) -> Result<Physical, Failure> {
 pub(crate) async fn delete(job: &Job<'_>) -> Result<(), Failure> {
     let name = text(&job.handle("Name"));
     let input = DeleteStackInput {
-        stack_name: Some(name.clone()),
+        stack_name: name.clone(),
         ..DeleteStackInput::default()
     };
     stacks::delete_stack(job.cx, input).await?;

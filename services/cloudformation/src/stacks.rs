@@ -114,7 +114,7 @@ pub(crate) async fn create(
     input: CreateStackInput,
     parent: Option<&str>,
 ) -> Result<CreateStackOutput, Error> {
-    let name = input.stack_name.unwrap_or_default();
+    let name = input.stack_name;
     check_stack(&name)?;
     check_role(cx, input.role_arn.as_ref())?;
     if cx.get::<Stack>(&name).await?.is_some() {
@@ -214,7 +214,7 @@ pub(crate) async fn update_stack(
     cx: &Context,
     input: UpdateStackInput,
 ) -> Result<UpdateStackOutput, Error> {
-    let name = input.stack_name.unwrap_or_default();
+    let name = input.stack_name;
     let stack = live(cx, &name).await?;
     check_updatable(&stack)?;
     check_role(cx, input.role_arn.as_ref())?;
@@ -312,7 +312,7 @@ pub(crate) async fn begin(
 }
 
 pub(crate) async fn delete_stack(cx: &Context, input: DeleteStackInput) -> Result<(), Error> {
-    let name = input.stack_name.unwrap_or_default();
+    let name = input.stack_name;
     // A stack that does not exist counts as deleted.
     let Some(stack) = find(cx, &name)
         .await?
@@ -366,7 +366,7 @@ pub(crate) async fn cancel_update_stack(
     cx: &Context,
     input: CancelUpdateStackInput,
 ) -> Result<(), Error> {
-    let name = input.stack_name.unwrap_or_default();
+    let name = input.stack_name;
     let stack = live(cx, &name).await?;
     let cancelled = cx.update::<Stack, _>(&stack.name, |found| {
         let operation = found.value.operation.as_mut();
@@ -411,7 +411,7 @@ pub(crate) async fn continue_update_rollback(
     cx: &Context,
     input: ContinueUpdateRollbackInput,
 ) -> Result<ContinueUpdateRollbackOutput, Error> {
-    let name = input.stack_name.unwrap_or_default();
+    let name = input.stack_name;
     let about = (
         name.as_str(),
         ["UPDATE_ROLLBACK_FAILED"].as_slice(),
@@ -426,7 +426,7 @@ pub(crate) async fn rollback_stack(
     cx: &Context,
     input: RollbackStackInput,
 ) -> Result<RollbackStackOutput, Error> {
-    let name = input.stack_name.unwrap_or_default();
+    let name = input.stack_name;
     let about = (
         name.as_str(),
         ["CREATE_FAILED", "UPDATE_FAILED"].as_slice(),
@@ -443,8 +443,8 @@ pub(crate) async fn update_termination_protection(
     cx: &Context,
     input: UpdateTerminationProtectionInput,
 ) -> Result<UpdateTerminationProtectionOutput, Error> {
-    let stack = live(cx, &input.stack_name.unwrap_or_default()).await?;
-    let is_protected = input.enable_termination_protection == Some(true);
+    let stack = live(cx, &input.stack_name).await?;
+    let is_protected = input.enable_termination_protection;
     cx.update::<Stack, _>(&stack.name, |found| {
         found.value.settings.is_protected = is_protected;
         Ok(())

@@ -1,12 +1,13 @@
 //! The requests that make and change alarms.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use hearth_core::Arn;
 use hearth_kit::{Context, Error, Found, New, Sent, too_many_writers};
 use serde_json::{Map, Value, json};
 
 use crate::changes::{self, New as NewState};
+use crate::dashboards::TAGS;
 use crate::documents::{Alarm, INSUFFICIENT, State};
 use crate::evaluate::{Comparison, Missing, Terms};
 use crate::model::{
@@ -15,7 +16,7 @@ use crate::model::{
 };
 use crate::rule::Rule;
 use crate::statistic::Statistic;
-use crate::{data, history, invalid, tags, ticks};
+use crate::{data, history, invalid, ticks};
 
 /// "You can create up to 5000 alarms per region".
 const ALARMS_MAX: u32 = 5_000;
@@ -146,11 +147,11 @@ async fn put(
     cx: &Context,
     name: &str,
     mut members: Map<String, Value>,
-    given: &[Tag],
+    given: Option<Vec<Tag>>,
 ) -> Result<(), Error> {
     members.remove("Tags");
     check_actions(&members)?;
-    let new_tags = tags::with(&BTreeMap::new(), given)?;
+    let new_tags = TAGS.create(given)?;
     for mut plan in cx.attempts() {
         let now_ms = cx.platform.unix_ms();
         let found = cx.get::<Alarm>(name).await?;
@@ -215,8 +216,8 @@ pub(crate) async fn put_metric_alarm(
     terms(&input)?;
     check_metric(&input)?;
     check_queries(&input)?;
-    let name = input.alarm_name.unwrap_or_default();
-    put(cx, &name, members, &input.tags.unwrap_or_default()).await
+    let name = input.alarm_name;
+    put(cx, &name, members, input.tags).await
 }
 
 pub(crate) async fn put_composite_alarm(
@@ -225,11 +226,11 @@ pub(crate) async fn put_composite_alarm(
 ) -> Result<(), Error> {
     let Sent { input, members } = sent;
     refuse(&members, &["ActionsSuppressor"])?;
-    let name = input.alarm_name.unwrap_or_default();
-    let rule = input.alarm_rule.as_deref().and_then(Rule::parse);
+    let name = input.alarm_name;
+    let rule = Rule::parse(&input.alarm_rule);
     let rule = rule.ok_or_else(|| invalid("AlarmRule contains invalid syntax"))?;
     check_children(cx, &name, &rule).await?;
-    put(cx, &name, members, &input.tags.unwrap_or_default()).await
+    put(cx, &name, members, input.tags).await
 }
 
 /// Checks that the alarms of a rule exist, and that none of them depends on the alarm itself.
@@ -281,8 +282,7 @@ pub(crate) async fn delete_alarms(cx: &Context, input: DeleteAlarmsInput) -> Res
     Ok(())
 }
 
-fn names(names: Option<Vec<String>>) -> Result<Vec<String>, Error> {
-    let names = names.unwrap_or_default();
+fn names(names: Vec<String>) -> Result<Vec<String>, Error> {
     match names.len() > NAMES_MAX {
         true => Err(invalid(format!(
             "A request has at most {NAMES_MAX} names of alarms."
@@ -291,11 +291,7 @@ fn names(names: Option<Vec<String>>) -> Result<Vec<String>, Error> {
     }
 }
 
-async fn set_actions(
-    cx: &Context,
-    given: Option<Vec<String>>,
-    is_enabled: bool,
-) -> Result<(), Error> {
+async fn set_actions(cx: &Context, given: Vec<String>, is_enabled: bool) -> Result<(), Error> {
     for name in names(given)? {
         let set = |found: &mut Found<Alarm>| {
             let members = &mut found.value.members;
@@ -329,12 +325,12 @@ pub(crate) async fn set_alarm_state(cx: &Context, input: SetAlarmStateInput) -> 
     }
     let new = |_: &Alarm| {
         Some(NewState {
-            value: input.state_value.clone().unwrap_or_default(),
-            reason: input.state_reason.clone().unwrap_or_default(),
+            value: input.state_value.clone(),
+            reason: input.state_reason.clone(),
             data: input.state_reason_data.clone(),
         })
     };
-    let name = input.alarm_name.as_deref().unwrap_or_default();
+    let name = input.alarm_name.as_str();
     let changed = changes::change(cx, name, new).await?;
     changed.ok_or_else(|| Error::new(codes::RESOURCE_NOT_FOUND, ""))
 }

@@ -1,16 +1,15 @@
 //! Dashboards, which are stored as they are. Hearth draws none: other tools read them.
 
-use std::collections::BTreeMap;
-
-use hearth_kit::{Context, Error, New, page, timestamp};
+use hearth_core::Arn;
+use hearth_kit::{Context, Error, New, TagRequest, TagRules, Tags, page, timestamp};
 use serde_json::Value;
 
-use crate::documents::Dashboard;
+use crate::documents::{Alarm, Dashboard};
 use crate::model::{
     DashboardEntry, DeleteDashboardsInput, GetDashboardInput, GetDashboardOutput,
     ListDashboardsInput, ListDashboardsOutput, PutDashboardInput, PutDashboardOutput, codes,
 };
-use crate::{invalid, tags};
+use crate::{invalid, unfit};
 
 /// The most dashboards of an account. The limit is Hearth's own.
 const DASHBOARDS_MAX: u32 = 5_000;
@@ -33,7 +32,7 @@ pub(crate) async fn put_dashboard(
     cx: &Context,
     input: PutDashboardInput,
 ) -> Result<PutDashboardOutput, Error> {
-    let name = input.dashboard_name.unwrap_or_default();
+    let name = input.dashboard_name;
     let is_of_name = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_');
     if name.is_empty() || !name.chars().all(is_of_name) {
         let text = format!(
@@ -41,7 +40,7 @@ pub(crate) async fn put_dashboard(
         );
         return Err(Error::new(codes::DASHBOARD_INVALID_INPUT_ERROR, text));
     }
-    let body = input.dashboard_body.unwrap_or_default();
+    let body = input.dashboard_body;
     let is_object = hearth_core::json::from_str::<Value>(&body).is_ok_and(|body| body.is_object());
     if !is_object || body.len() > BODY_MAX_BYTES {
         let text = "The field DashboardBody must be a valid JSON object";
@@ -51,7 +50,7 @@ pub(crate) async fn put_dashboard(
         body,
         modified_ms: cx.platform.unix_ms(),
     };
-    let new_tags = tags::with(&BTreeMap::new(), &input.tags.unwrap_or_default())?;
+    let new_tags = TAGS.create(input.tags)?;
     for mut plan in cx.attempts() {
         if let Some(mut found) = cx.get::<Dashboard>(&name).await? {
             found.value.clone_from(&dashboard);
@@ -80,7 +79,7 @@ pub(crate) async fn get_dashboard(
     cx: &Context,
     input: GetDashboardInput,
 ) -> Result<GetDashboardOutput, Error> {
-    let name = input.dashboard_name.unwrap_or_default();
+    let name = input.dashboard_name;
     let found = cx.get::<Dashboard>(&name).await?;
     let found = found.ok_or_else(|| missing(&name))?;
     Ok(GetDashboardOutput {
@@ -95,7 +94,7 @@ pub(crate) async fn delete_dashboards(
     cx: &Context,
     input: DeleteDashboardsInput,
 ) -> Result<(), Error> {
-    let names = input.dashboard_names.unwrap_or_default();
+    let names = input.dashboard_names;
     if names.len() > hearth_core::store::TRANSACTION_MAX {
         return Err(invalid("A request has at most 100 names of dashboards."));
     }
@@ -131,4 +130,31 @@ pub(crate) async fn list_dashboards(
         dashboard_entries: Some(entries),
         next_token,
     })
+}
+
+pub(crate) const TAGS: TagRules = TagRules::new(|error| invalid(error.to_string()));
+
+/// Changes or lists the tags of an alarm or a dashboard.
+pub(crate) async fn tags(cx: &Context, request: TagRequest) -> Result<Tags, Error> {
+    let given = &request.resource;
+    // Policies were evaluated for this ARN, so it must be the resource's own.
+    let (name, tags) = match Arn::parts(given).typed() {
+        ("alarm", name) if *given == crate::documents::arn(cx, name) => {
+            (name, cx.apply_tags::<Alarm>(name, &request).await?)
+        }
+        ("dashboard", name) if *given == arn(cx, name) => {
+            (name, cx.apply_tags::<Dashboard>(name, &request).await?)
+        }
+        _ => {
+            return Err(unfit(format!(
+                "The ARN {given} names no alarm or dashboard."
+            )));
+        }
+    };
+    // The list of a missing resource is empty.
+    tags.or_else(|| request.change.is_none().then(Tags::new))
+        .ok_or_else(|| {
+            let text = format!("The resource {name} does not exist.");
+            Error::new(codes::RESOURCE_NOT_FOUND_EXCEPTION, text)
+        })
 }

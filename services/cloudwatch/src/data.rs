@@ -44,15 +44,15 @@ struct Source {
 
 impl Source {
     fn of(stat: &MetricStat, label: String) -> Result<Self, Error> {
-        let metric = stat.metric.clone().unwrap_or_default();
-        let name = stat.stat.as_deref().unwrap_or_default();
+        let metric = stat.metric.clone();
+        let name = stat.stat.as_str();
         let statistic = Statistic::parse(name);
         let statistic = statistic.ok_or_else(|| {
             invalid(format!(
                 "The value {name} for parameter Stat is not supported."
             ))
         })?;
-        let period_s = stat.period.unwrap_or_default();
+        let period_s = stat.period;
         let is_known = matches!(period_s, 1 | 5 | 10 | 20 | 30) || period_s % 60 == 0;
         if period_s <= 0 || !is_known {
             let text = "The parameter Period must be 1, 5, 10, 20, 30, or a multiple of 60.";
@@ -121,7 +121,7 @@ fn read(queries: &[MetricDataQuery]) -> Result<Plan, Error> {
     let mut ids = BTreeSet::new();
     let names = labels(queries);
     for (query, label) in queries.iter().zip(names) {
-        let id = query.id.clone().unwrap_or_default();
+        let id = query.id.clone();
         let is_valid = id.starts_with(|c: char| c.is_ascii_lowercase())
             && id.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
         if !is_valid {
@@ -256,7 +256,7 @@ pub(crate) async fn evaluate(
         if query.return_data == Some(false) {
             continue;
         }
-        let id = query.id.as_deref().unwrap_or_default();
+        let id = query.id.as_str();
         let mut series = scope
             .series(id)
             .map_err(|fault| invalid(format!("Error in expression '{id}': {fault}")))?;
@@ -286,8 +286,8 @@ pub(crate) async fn get_metric_data(
     cx: &Context,
     input: GetMetricDataInput,
 ) -> Result<GetMetricDataOutput, Error> {
-    let from_s = input.start_time.map(seconds).unwrap_or_default();
-    let to_s = input.end_time.map(seconds).unwrap_or_default();
+    let from_s = seconds(input.start_time);
+    let to_s = seconds(input.end_time);
     if from_s >= to_s {
         return Err(invalid(
             "The parameter StartTime must be less than the parameter EndTime.",
@@ -302,7 +302,7 @@ pub(crate) async fn get_metric_data(
             .and_then(|place| place.parse::<usize>().ok())
             .ok_or_else(|| Error::new(codes::INVALID_NEXT_TOKEN, "The NextToken is invalid."))?,
     };
-    let queries = input.metric_data_queries.unwrap_or_default();
+    let queries = input.metric_data_queries;
     let span = Query {
         // "Start time less than 15 days ago - Round down to the nearest whole minute."
         from_s: from_s - from_s % 60,
@@ -347,12 +347,7 @@ struct Page {
 
 impl Page {
     /// Returns the part of a series that is on the page.
-    fn take(
-        &mut self,
-        id: Option<String>,
-        series: Series,
-        is_ascending: bool,
-    ) -> Option<MetricDataResult> {
+    fn take(&mut self, id: String, series: Series, is_ascending: bool) -> Option<MetricDataResult> {
         let count = series.values.len();
         if count > 0 && self.skipped >= count {
             self.skipped -= count;
@@ -375,7 +370,7 @@ impl Page {
         let (times, values): (Vec<u64>, Vec<f64>) = values.into_iter().unzip();
         let times = times.into_iter().map(|at| timestamp(at * 1_000));
         Some(MetricDataResult {
-            id,
+            id: Some(id),
             label: Some(series.label),
             timestamps: Some(times.collect()),
             values: Some(values),

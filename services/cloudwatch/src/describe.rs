@@ -161,19 +161,18 @@ pub(crate) async fn describe_alarms_for_metric(
 ) -> Result<AlarmsForMetric, Error> {
     let wanted = dimensions(input.dimensions.as_deref());
     let texts = [
-        ("MetricName", &input.metric_name),
-        ("Namespace", &input.namespace),
-        ("Statistic", &input.statistic),
-        ("ExtendedStatistic", &input.extended_statistic),
-        ("Unit", &input.unit),
+        ("MetricName", Some(&input.metric_name)),
+        ("Namespace", Some(&input.namespace)),
+        ("Statistic", input.statistic.as_ref()),
+        ("ExtendedStatistic", input.extended_statistic.as_ref()),
+        ("Unit", input.unit.as_ref()),
     ];
     let mut metric_alarms = Vec::new();
     cx.each::<Alarm>("", |found| {
         let alarm = &found.value;
-        let has_texts = texts.iter().all(|(name, wanted)| {
-            let wanted = wanted.as_deref();
-            wanted.is_none_or(|wanted| alarm.text(name) == Some(wanted))
-        });
+        let has_texts = texts
+            .iter()
+            .all(|(name, wanted)| wanted.is_none_or(|wanted| alarm.text(name) == Some(wanted)));
         let period = alarm.members.get("Period").and_then(Value::as_i64);
         let has_period = input
             .period

@@ -11,21 +11,19 @@ pub(crate) fn labels(queries: &[MetricDataQuery]) -> Vec<String> {
     let label = |query: &MetricDataQuery| match (&query.label, &query.metric_stat) {
         (Some(label), _) => label.clone(),
         (None, Some(stat)) => of_metric(stat, queries),
-        (None, None) => query.id.clone().unwrap_or_default(),
+        (None, None) => query.id.clone(),
     };
     queries.iter().map(label).collect()
 }
 
 fn name(stat: &MetricStat) -> &str {
-    let metric = stat.metric.as_ref();
-    let name = metric.and_then(|metric| metric.metric_name.as_deref());
-    name.unwrap_or_default()
+    stat.metric.metric_name.as_deref().unwrap_or_default()
 }
 
 fn values(stat: &MetricStat) -> Vec<String> {
-    let metric = stat.metric.as_ref();
-    let given = metric.and_then(|metric| metric.dimensions.as_deref());
-    dimensions(given).into_values().collect()
+    dimensions(stat.metric.dimensions.as_deref())
+        .into_values()
+        .collect()
 }
 
 fn of_metric(stat: &MetricStat, queries: &[MetricDataQuery]) -> String {
@@ -51,7 +49,7 @@ fn of_metric(stat: &MetricStat, queries: &[MetricDataQuery]) -> String {
     }
     parts.push(name(stat).to_owned());
     if has_other_stats {
-        parts.extend(stat.stat.clone());
+        parts.push(stat.stat.clone());
     }
     parts.join(" ")
 }

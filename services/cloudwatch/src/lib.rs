@@ -29,7 +29,6 @@ mod search;
 mod statistic;
 mod statistics;
 mod store;
-mod tags;
 #[cfg(test)]
 mod tests;
 mod ticks;
@@ -53,6 +52,10 @@ static MODEL: LazyLock<Model> = LazyLock::new(|| Model::read(include_str!("../mo
 /// `Counters`, and `LogReaders` if it has workers.
 pub fn service() -> Service {
     Service::new(&MODEL, resources)
+        .tagging_on_create(
+            "TagResource",
+            &["PutCompositeAlarm", "PutDashboard", "PutMetricAlarm"],
+        )
         .with_keys(&[
             ("cloudwatch:alarmactions", "AlarmActions"),
             ("cloudwatch:alarmactions", "InsufficientDataActions"),
@@ -80,9 +83,11 @@ pub fn service() -> Service {
         .on(list::list_metrics)
         .on(put::put_metric_data)
         .on(statistics::get_metric_statistics)
-        .on(tags::list_tags_for_resource)
-        .on(tags::tag_resource)
-        .on(tags::untag_resource)
+        .on_tags(
+            &["TagResource", "UntagResource", "ListTagsForResource"],
+            dashboards::TAGS,
+            |cx, request| Box::pin(dashboards::tags(cx, request)),
+        )
         .working(store::work)
         .delivering(notices::attempt)
         .every_few_minutes(ticks::keep_up)

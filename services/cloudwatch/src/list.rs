@@ -31,9 +31,7 @@ pub(crate) async fn list_metrics(
     let listing = Listing {
         namespace: input.namespace,
         name: input.metric_name,
-        dimensions: dimensions
-            .map(|one| (one.name.unwrap_or_default(), one.value))
-            .collect(),
+        dimensions: dimensions.map(|one| (one.name, one.value)).collect(),
         since_s: (cx.platform.unix_ms() / 1_000).saturating_sub(since_s),
         after,
         limit: METRICS_MAX + 1,
@@ -52,10 +50,7 @@ pub(crate) async fn list_metrics(
 
 fn shown(metric: Found) -> Metric {
     let dimensions = metric.dimensions.into_iter();
-    let dimensions = dimensions.map(|(name, value)| Dimension {
-        name: Some(name),
-        value: Some(value),
-    });
+    let dimensions = dimensions.map(|(name, value)| Dimension { name, value });
     Metric {
         namespace: Some(metric.namespace),
         metric_name: Some(metric.name),

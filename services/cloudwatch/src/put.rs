@@ -21,17 +21,12 @@ const FUTURE_S: u64 = 2 * 3_600;
 /// Returns the dimensions of a metric by name.
 pub(crate) fn dimensions(given: Option<&[Dimension]>) -> BTreeMap<String, String> {
     let given = given.unwrap_or_default().iter();
-    let pairs = given.map(|one| {
-        (
-            one.name.clone().unwrap_or_default(),
-            one.value.clone().unwrap_or_default(),
-        )
-    });
+    let pairs = given.map(|one| (one.name.clone(), one.value.clone()));
     pairs.collect()
 }
 
 pub(crate) async fn put_metric_data(cx: &Context, input: PutMetricDataInput) -> Result<(), Error> {
-    let namespace = input.namespace.unwrap_or_default();
+    let namespace = input.namespace;
     if namespace.starts_with("AWS/") {
         return Err(unfit("The value AWS/ for parameter Namespace is invalid."));
     }
@@ -90,7 +85,7 @@ fn point(namespace: &str, place: &str, datum: MetricDatum, now_s: u64) -> Result
         stats,
         metric: Metric {
             namespace: namespace.to_owned(),
-            name: datum.metric_name.unwrap_or_default(),
+            name: datum.metric_name,
             dimensions: dimensions(datum.dimensions.as_deref()),
         },
         unit: datum.unit.unwrap_or_else(|| NO_UNIT.to_owned()),
@@ -112,16 +107,8 @@ fn stats(place: &str, datum: &MetricDatum) -> Result<Stats, Error> {
         (Some(value), None, None) => Ok(Stats::of(value, 1.0)),
         (None, Some(values), None) => of_values(place, values, datum.counts.as_deref()),
         (None, None, Some(set)) => {
-            let number = |name: &str, value: Option<f64>| {
-                let text = format!("The parameter {place}.StatisticValues.{name} is required.");
-                value.ok_or_else(|| missing(text))
-            };
-            let limits = (
-                number("Minimum", set.minimum)?,
-                number("Maximum", set.maximum)?,
-            );
-            let count = number("SampleCount", set.sample_count)?;
-            Ok(Stats::of_set(count, number("Sum", set.sum)?, limits))
+            let limits = (set.minimum, set.maximum);
+            Ok(Stats::of_set(set.sample_count, set.sum, limits))
         }
         (None, None, None) => Err(missing(format!(
             "At least one of the parameters {place}.Value, {place}.Values or {place}.StatisticValues is required."

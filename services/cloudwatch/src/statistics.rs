@@ -14,9 +14,9 @@ const VALUES_MAX: u64 = 1_440;
 
 /// Returns the times and the length of the periods.
 fn span(input: &GetMetricStatisticsInput) -> Result<(u64, u64, u64), Error> {
-    let from_s = input.start_time.map(seconds).unwrap_or_default();
-    let to_s = input.end_time.map(seconds).unwrap_or_default();
-    let period_s = u64::try_from(input.period.unwrap_or_default()).unwrap_or_default();
+    let from_s = seconds(input.start_time);
+    let to_s = seconds(input.end_time);
+    let period_s = u64::try_from(input.period).unwrap_or_default();
     if from_s >= to_s {
         return Err(unfit(
             "The parameter StartTime must be less than the parameter EndTime.",
@@ -60,14 +60,14 @@ pub(crate) async fn get_metric_statistics(
         Ok((name, statistic))
     });
     let extended: BTreeMap<String, Statistic> = statistics.collect::<Result<_, Error>>()?;
-    let name = input.metric_name.unwrap_or_default();
+    let name = input.metric_name;
     let has_distribution = extended.values().any(|one| one.needs_distribution());
     // The first period begins at the start of the request, in whole minutes.
     let from_s = from_s - from_s % 60;
     let query = Query {
         wanted: vec![Wanted {
             metric: Metric {
-                namespace: input.namespace.unwrap_or_default(),
+                namespace: input.namespace,
                 name: name.clone(),
                 dimensions: put::dimensions(input.dimensions.as_deref()),
             },

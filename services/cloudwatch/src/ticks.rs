@@ -82,7 +82,7 @@ struct Watched {
 /// Returns the length of an alarm's periods, seconds.
 pub(crate) fn period_s(queries: &[MetricDataQuery]) -> u64 {
     let periods = queries.iter().filter_map(|query| {
-        let stat = query.metric_stat.as_ref().and_then(|stat| stat.period);
+        let stat = query.metric_stat.as_ref().map(|stat| stat.period);
         stat.max(query.period)
     });
     let longest = periods.max().and_then(|period| u64::try_from(period).ok());
@@ -96,17 +96,19 @@ pub(crate) fn queries(input: &PutMetricAlarmInput) -> Vec<MetricDataQuery> {
     }
     let statistic = input.statistic.clone();
     let stat = MetricStat {
-        metric: Some(Metric {
+        metric: Metric {
             namespace: input.namespace.clone(),
             metric_name: input.metric_name.clone(),
             dimensions: input.dimensions.clone(),
-        }),
-        period: input.period,
-        stat: statistic.or_else(|| input.extended_statistic.clone()),
+        },
+        period: input.period.unwrap_or_default(),
+        stat: statistic
+            .or_else(|| input.extended_statistic.clone())
+            .unwrap_or_default(),
         unit: input.unit.clone(),
     };
     vec![MetricDataQuery {
-        id: Some("m".to_owned()),
+        id: "m".to_owned(),
         metric_stat: Some(stat),
         ..MetricDataQuery::default()
     }]

@@ -34,7 +34,7 @@ pub(crate) async fn get_user(
     cx: &Context,
     input: GetUserRequest,
 ) -> Result<GetUserResponse, Error> {
-    let bearer = Bearer::own(cx, input.access_token.as_deref()).await?;
+    let bearer = Bearer::own(cx, &input.access_token).await?;
     let user = bearer.user.value;
     let (preferred_mfa_setting, user_mfa_setting_list) = factors(&user);
     let mut readable = user.attributes;
@@ -52,7 +52,7 @@ pub(crate) async fn change_password(
     cx: &Context,
     input: ChangePasswordRequest,
 ) -> Result<ChangePasswordResponse, Error> {
-    let Bearer { home, user, .. } = Bearer::own(cx, input.access_token.as_deref()).await?;
+    let Bearer { home, user, .. } = Bearer::own(cx, &input.access_token).await?;
     passwords::check_wait(user.value.failures, home.now_ms())?;
     let secrets = Secrets::of(&user)?;
     if let Some(stored) = &secrets.password {
@@ -63,7 +63,7 @@ pub(crate) async fn change_password(
             return Err(unauthorized("Incorrect username or password."));
         }
     }
-    let password = input.proposed_password.unwrap_or_default();
+    let password = input.proposed_password;
     passwords::check(&passwords::policy(&home), &password)?;
     let sealed = passwords::sealed(&home, &user.value.username, &password).await?;
     let change = |_: &mut User, secrets: &mut Secrets| {
@@ -79,7 +79,7 @@ pub(crate) async fn update_user_attributes(
     cx: &Context,
     input: UpdateUserAttributesRequest,
 ) -> Result<UpdateUserAttributesResponse, Error> {
-    let bearer = Bearer::own(cx, input.access_token.as_deref()).await?;
+    let bearer = Bearer::own(cx, &input.access_token).await?;
     let home = &bearer.home;
     let mut values = named(input.user_attributes);
     attributes::check_writable(&bearer.app, &values)?;
@@ -136,8 +136,8 @@ pub(crate) async fn delete_user_attributes(
     cx: &Context,
     input: DeleteUserAttributesRequest,
 ) -> Result<DeleteUserAttributesResponse, Error> {
-    let bearer = Bearer::own(cx, input.access_token.as_deref()).await?;
-    let names = input.user_attribute_names.unwrap_or_default().into_iter();
+    let bearer = Bearer::own(cx, &input.access_token).await?;
+    let names = input.user_attribute_names.into_iter();
     let values: Parameters = names.map(|name| (name, String::new())).collect();
     attributes::check_writable(&bearer.app, &values)?;
     write(&bearer.home, &bearer.user.name, &values).await?;
@@ -158,8 +158,8 @@ pub(crate) async fn get_user_attribute_verification_code(
     cx: &Context,
     input: GetUserAttributeVerificationCodeRequest,
 ) -> Result<GetUserAttributeVerificationCodeResponse, Error> {
-    let bearer = Bearer::own(cx, input.access_token.as_deref()).await?;
-    let attribute = input.attribute_name.unwrap_or_default();
+    let bearer = Bearer::own(cx, &input.access_token).await?;
+    let attribute = input.attribute_name;
     let is_address = ["email", "phone_number"].contains(&attribute.as_str());
     if !is_address || bearer.user.value.attribute(&attribute).is_empty() {
         return Err(invalid(
@@ -183,9 +183,9 @@ pub(crate) async fn verify_user_attribute(
     cx: &Context,
     input: VerifyUserAttributeRequest,
 ) -> Result<VerifyUserAttributeResponse, Error> {
-    let Bearer { home, user, .. } = Bearer::own(cx, input.access_token.as_deref()).await?;
-    let attribute = input.attribute_name.unwrap_or_default();
-    let code = input.code.unwrap_or_default();
+    let Bearer { home, user, .. } = Bearer::own(cx, &input.access_token).await?;
+    let attribute = input.attribute_name;
+    let code = input.code;
     let code = (attribute.as_str(), code.as_str(), Claiming::Free);
     let verified = home.with_code(&user.name, code, |user, _, purpose| {
         if let Some((_, value)) = purpose.split_once('=') {
@@ -199,7 +199,7 @@ pub(crate) async fn verify_user_attribute(
 }
 
 pub(crate) async fn delete_user(cx: &Context, input: DeleteUserRequest) -> Result<(), Error> {
-    let bearer = Bearer::own(cx, input.access_token.as_deref()).await?;
+    let bearer = Bearer::own(cx, &input.access_token).await?;
     bearer.home.remove(&bearer.user.name).await
 }
 
@@ -218,7 +218,7 @@ pub(crate) async fn global_sign_out(
     cx: &Context,
     input: GlobalSignOutRequest,
 ) -> Result<GlobalSignOutResponse, Error> {
-    let bearer = Bearer::own(cx, input.access_token.as_deref()).await?;
+    let bearer = Bearer::own(cx, &input.access_token).await?;
     sign_out(&bearer.home, &bearer.user.name).await?;
     Ok(GlobalSignOutResponse::default())
 }
@@ -250,7 +250,7 @@ pub(crate) async fn revoke(attempt: &Attempt, token: &str) -> Result<(), Error> 
 /// Finds a client that proves its identity by its secret, if it has one.
 async fn proven(
     cx: &Context,
-    (client, secret): (Option<&str>, Option<&str>),
+    (client, secret): (&str, Option<&str>),
     metadata: Option<Parameters>,
 ) -> Result<Attempt, Error> {
     let attempt = Attempt::of(cx, (None, client), metadata).await?;
@@ -264,9 +264,9 @@ pub(crate) async fn revoke_token(
     cx: &Context,
     input: RevokeTokenRequest,
 ) -> Result<RevokeTokenResponse, Error> {
-    let client = (input.client_id.as_deref(), input.client_secret.as_deref());
+    let client = (input.client_id.as_str(), input.client_secret.as_deref());
     let attempt = proven(cx, client, None).await?;
-    revoke(&attempt, &input.token.unwrap_or_default()).await?;
+    revoke(&attempt, &input.token).await?;
     Ok(RevokeTokenResponse::default())
 }
 
@@ -274,9 +274,9 @@ pub(crate) async fn get_tokens_from_refresh_token(
     cx: &Context,
     input: GetTokensFromRefreshTokenRequest,
 ) -> Result<GetTokensFromRefreshTokenResponse, Error> {
-    let client = (input.client_id.as_deref(), input.client_secret.as_deref());
+    let client = (input.client_id.as_str(), input.client_secret.as_deref());
     let attempt = proven(cx, client, input.client_metadata).await?;
-    let token = input.refresh_token.unwrap_or_default();
+    let token = input.refresh_token;
     let (refresh, user) = attempt.refreshed(&token).await?;
     Ok(GetTokensFromRefreshTokenResponse {
         authentication_result: Some(attempt.renew(refresh, &user).await?),

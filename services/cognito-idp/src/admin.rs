@@ -66,8 +66,8 @@ pub(crate) async fn admin_create_user(
     cx: &Context,
     input: AdminCreateUserRequest,
 ) -> Result<AdminCreateUserResponse, Error> {
-    let home = Home::of(cx, input.user_pool_id.as_deref()).await?;
-    let login = input.username.clone().unwrap_or_default();
+    let home = Home::of(cx, &input.user_pool_id).await?;
+    let login = input.username.clone();
     let password = match &input.temporary_password {
         Some(password) => {
             passwords::check(&passwords::policy(&home), password)?;
@@ -77,7 +77,7 @@ pub(crate) async fn admin_create_user(
     };
     let until_ms = Some(temporary_until(&home));
     if input.message_action.as_deref() == Some("RESEND") {
-        let user = home.user(Some(&login)).await?;
+        let user = home.user(&login).await?;
         if user.value.status != Status::ForceChangePassword {
             let status = user.value.status.name();
             let text = format!("Resend not possible. {status} status is not FORCE_CHANGE_PASSWORD");
@@ -95,11 +95,11 @@ pub(crate) async fn admin_create_user(
         return Ok(AdminCreateUserResponse { user });
     }
     signup::check_login(&home, &login)?;
-    let values = named(input.user_attributes.clone());
+    let values = named(input.user_attributes.iter().flatten().cloned());
     let user = home.new_user(&login, values, Status::ForceChangePassword);
     attributes::check(home.settings(), &user.attributes, None)?;
     let metadata = input.client_metadata.clone().unwrap_or_default();
-    let validation = named(input.validation_data.clone());
+    let validation = named(input.validation_data.iter().flatten().cloned());
     let reason = ("PreSignUp_AdminCreateUser", NO_CLIENT);
     signup::before(&home, reason, (&login, &user), (&validation, &metadata)).await?;
     let secrets = Secrets {
@@ -118,8 +118,8 @@ pub(crate) async fn admin_get_user(
     cx: &Context,
     input: AdminGetUserRequest,
 ) -> Result<AdminGetUserResponse, Error> {
-    let home = Home::of(cx, input.user_pool_id.as_deref()).await?;
-    let user = home.user(input.username.as_deref()).await?.value;
+    let home = Home::of(cx, &input.user_pool_id).await?;
+    let user = home.user(&input.username).await?.value;
     let (preferred_mfa_setting, user_mfa_setting_list) = account::factors(&user);
     Ok(AdminGetUserResponse {
         user_attributes: Some(attributes::listed(&user.attributes)),
@@ -138,12 +138,12 @@ pub(crate) async fn admin_delete_user(
     cx: &Context,
     input: AdminDeleteUserRequest,
 ) -> Result<(), Error> {
-    let home = Home::of(cx, input.user_pool_id.as_deref()).await?;
-    let user = home.user(input.username.as_deref()).await?;
+    let home = Home::of(cx, &input.user_pool_id).await?;
+    let user = home.user(&input.username).await?;
     home.remove(&user.name).await
 }
 
-async fn enable(home: &Home, login: Option<&str>, is_disabled: bool) -> Result<(), Error> {
+async fn enable(home: &Home, login: &str, is_disabled: bool) -> Result<(), Error> {
     let user = home.user(login).await?;
     let change = |user: &mut User, _: &mut Secrets| {
         user.is_disabled = is_disabled;
@@ -156,8 +156,8 @@ pub(crate) async fn admin_disable_user(
     cx: &Context,
     input: AdminDisableUserRequest,
 ) -> Result<AdminDisableUserResponse, Error> {
-    let home = Home::of(cx, input.user_pool_id.as_deref()).await?;
-    enable(&home, input.username.as_deref(), true).await?;
+    let home = Home::of(cx, &input.user_pool_id).await?;
+    enable(&home, &input.username, true).await?;
     Ok(AdminDisableUserResponse::default())
 }
 
@@ -165,8 +165,8 @@ pub(crate) async fn admin_enable_user(
     cx: &Context,
     input: AdminEnableUserRequest,
 ) -> Result<AdminEnableUserResponse, Error> {
-    let home = Home::of(cx, input.user_pool_id.as_deref()).await?;
-    enable(&home, input.username.as_deref(), false).await?;
+    let home = Home::of(cx, &input.user_pool_id).await?;
+    enable(&home, &input.username, false).await?;
     Ok(AdminEnableUserResponse::default())
 }
 
@@ -189,10 +189,10 @@ pub(crate) async fn admin_set_user_password(
     cx: &Context,
     input: AdminSetUserPasswordRequest,
 ) -> Result<AdminSetUserPasswordResponse, Error> {
-    let home = Home::of(cx, input.user_pool_id.as_deref()).await?;
-    let password = input.password.unwrap_or_default();
+    let home = Home::of(cx, &input.user_pool_id).await?;
+    let password = input.password;
     passwords::check(&passwords::policy(&home), &password)?;
-    let user = home.user(input.username.as_deref()).await?;
+    let user = home.user(&input.username).await?;
     let state = match input.permanent {
         Some(true) => (Status::Confirmed, None),
         _ => (Status::ForceChangePassword, Some(temporary_until(&home))),
@@ -205,8 +205,8 @@ pub(crate) async fn admin_reset_user_password(
     cx: &Context,
     input: AdminResetUserPasswordRequest,
 ) -> Result<AdminResetUserPasswordResponse, Error> {
-    let home = Home::of(cx, input.user_pool_id.as_deref()).await?;
-    let user = home.user(input.username.as_deref()).await?;
+    let home = Home::of(cx, &input.user_pool_id).await?;
+    let user = home.user(&input.username).await?;
     let metadata = input.client_metadata.unwrap_or_default();
     signup::send_reset(&home, (NO_CLIENT, &user.value), &metadata).await?;
     let change = |user: &mut User, _: &mut Secrets| {
@@ -221,8 +221,8 @@ pub(crate) async fn admin_confirm_sign_up(
     cx: &Context,
     input: AdminConfirmSignUpRequest,
 ) -> Result<AdminConfirmSignUpResponse, Error> {
-    let home = Home::of(cx, input.user_pool_id.as_deref()).await?;
-    let user = home.user(input.username.as_deref()).await?;
+    let home = Home::of(cx, &input.user_pool_id).await?;
+    let user = home.user(&input.username).await?;
     let change = |user: &mut User, _: &mut Secrets| {
         if user.status != Status::Unconfirmed {
             let status = user.status.name();
@@ -243,8 +243,8 @@ pub(crate) async fn admin_update_user_attributes(
     cx: &Context,
     input: AdminUpdateUserAttributesRequest,
 ) -> Result<AdminUpdateUserAttributesResponse, Error> {
-    let home = Home::of(cx, input.user_pool_id.as_deref()).await?;
-    let user = home.user(input.username.as_deref()).await?;
+    let home = Home::of(cx, &input.user_pool_id).await?;
+    let user = home.user(&input.username).await?;
     let values = named(input.user_attributes);
     account::write(&home, &user.name, &values).await?;
     Ok(AdminUpdateUserAttributesResponse::default())
@@ -254,9 +254,9 @@ pub(crate) async fn admin_delete_user_attributes(
     cx: &Context,
     input: AdminDeleteUserAttributesRequest,
 ) -> Result<AdminDeleteUserAttributesResponse, Error> {
-    let home = Home::of(cx, input.user_pool_id.as_deref()).await?;
-    let user = home.user(input.username.as_deref()).await?;
-    let names = input.user_attribute_names.unwrap_or_default().into_iter();
+    let home = Home::of(cx, &input.user_pool_id).await?;
+    let user = home.user(&input.username).await?;
+    let names = input.user_attribute_names.into_iter();
     let values: Parameters = names.map(|name| (name, String::new())).collect();
     account::write(&home, &user.name, &values).await?;
     Ok(AdminDeleteUserAttributesResponse::default())
@@ -266,8 +266,8 @@ pub(crate) async fn admin_user_global_sign_out(
     cx: &Context,
     input: AdminUserGlobalSignOutRequest,
 ) -> Result<AdminUserGlobalSignOutResponse, Error> {
-    let home = Home::of(cx, input.user_pool_id.as_deref()).await?;
-    let user = home.user(input.username.as_deref()).await?;
+    let home = Home::of(cx, &input.user_pool_id).await?;
+    let user = home.user(&input.username).await?;
     account::sign_out(&home, &user.name).await?;
     Ok(AdminUserGlobalSignOutResponse::default())
 }
@@ -312,13 +312,13 @@ pub(crate) async fn list_users(
     cx: &Context,
     input: ListUsersRequest,
 ) -> Result<ListUsersResponse, Error> {
-    let home = Home::of(cx, input.user_pool_id.as_deref()).await?;
+    let home = Home::of(cx, &input.user_pool_id).await?;
     let filter = Filter::read(input.filter.as_deref().unwrap_or_default())?;
     let place = (input.pagination_token.as_deref(), limit(input.limit));
     let (mut users, next) = matching(&home, place, |user| filter.matches(user)).await?;
     if let Some(wanted) = &input.attributes_to_get {
         for attributes in users.iter_mut().filter_map(|user| user.attributes.as_mut()) {
-            attributes.retain(|one| one.name.as_ref().is_some_and(|name| wanted.contains(name)));
+            attributes.retain(|one| wanted.contains(&one.name));
         }
     }
     Ok(ListUsersResponse {

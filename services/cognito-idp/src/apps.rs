@@ -91,13 +91,15 @@ enum Owner {
 impl Owner {
     async fn of(cx: &Context, token: Option<&str>, session: Option<&str>) -> Result<Self, Error> {
         let Some(session) = session else {
-            return Ok(Self::Bearer(Box::new(Bearer::own(cx, token).await?)));
+            return Ok(Self::Bearer(Box::new(
+                Bearer::own(cx, token.unwrap_or_default()).await?,
+            )));
         };
         let (pool, sealed) = parts_of(session);
         let home = Home::anywhere(cx, pool).await?;
         let read = sealing::open::<Session>(&home, SESSION, &sealed)?;
         let client = read.ok_or_else(|| unauthorized("Invalid session for the user."))?;
-        let app = home.client(Some(&client.client)).await?;
+        let app = home.client(&client.client).await?;
         let attempt = Attempt {
             home,
             app,
@@ -160,7 +162,7 @@ pub(crate) async fn verify_software_token(
     let is_session = session.is_some();
     let (home, user) = owner.home();
     let now_ms = home.now_ms();
-    let given = input.user_code.unwrap_or_default();
+    let given = input.user_code;
     let change = |user: &mut User, secrets: &mut Secrets| {
         let secret = secrets.new_app.clone();
         let secret = secret.ok_or_else(|| invalid("The user has no new authenticator app."))?;
@@ -210,7 +212,7 @@ pub(crate) async fn set_user_mfa_preference(
 ) -> Result<SetUserMFAPreferenceResponse, Error> {
     let is_sms = input.sms_mfa_settings.and_then(|one| one.enabled);
     check_kinds(is_sms, input.email_mfa_settings.and_then(|one| one.enabled))?;
-    let bearer = Bearer::own(cx, input.access_token.as_deref()).await?;
+    let bearer = Bearer::own(cx, &input.access_token).await?;
     let settings = input.software_token_mfa_settings;
     prefer(&bearer.home, &bearer.user.name, settings).await?;
     Ok(SetUserMFAPreferenceResponse::default())
@@ -222,8 +224,8 @@ pub(crate) async fn admin_set_user_mfa_preference(
 ) -> Result<AdminSetUserMFAPreferenceResponse, Error> {
     let is_sms = input.sms_mfa_settings.and_then(|one| one.enabled);
     check_kinds(is_sms, input.email_mfa_settings.and_then(|one| one.enabled))?;
-    let home = Home::of(cx, input.user_pool_id.as_deref()).await?;
-    let user = home.user(input.username.as_deref()).await?;
+    let home = Home::of(cx, &input.user_pool_id).await?;
+    let user = home.user(&input.username).await?;
     prefer(&home, &user.name, input.software_token_mfa_settings).await?;
     Ok(AdminSetUserMFAPreferenceResponse::default())
 }

@@ -122,16 +122,16 @@ pub(crate) fn check_custom(all: &[Value]) -> Result<(), Error> {
 }
 
 /// Returns attributes by name. An empty value stands for no attribute.
-pub(crate) fn named(list: Option<Vec<AttributeType>>) -> BTreeMap<String, String> {
-    let list = list.unwrap_or_default().into_iter();
-    list.filter_map(|one| Some((one.name?, one.value.unwrap_or_default())))
+pub(crate) fn named(list: impl IntoIterator<Item = AttributeType>) -> BTreeMap<String, String> {
+    let list = list.into_iter();
+    list.map(|one| (one.name, one.value.unwrap_or_default()))
         .collect()
 }
 
 /// Returns attributes as a list.
 pub(crate) fn listed(attributes: &BTreeMap<String, String>) -> Vec<AttributeType> {
     let attribute = |(name, value): (&String, &String)| AttributeType {
-        name: Some(name.clone()),
+        name: name.clone(),
         value: Some(value.clone()),
     };
     attributes.iter().map(attribute).collect()

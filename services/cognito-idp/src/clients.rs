@@ -70,7 +70,7 @@ fn shown(app: &App) -> Value {
 
 pub(crate) fn create<'a>(cx: &'a Context, _: &'static str, members: Members) -> Running<'a> {
     Box::pin(async move {
-        let home = Home::of(cx, Some(text(&members.named, "UserPoolId"))).await?;
+        let home = Home::of(cx, text(&members.named, "UserPoolId")).await?;
         let given = members.named.get("ClientSecret").and_then(Value::as_str);
         let is_made = members.named.get("GenerateSecret") == Some(&Value::Bool(true));
         let secret = match given {
@@ -108,15 +108,15 @@ pub(crate) fn create<'a>(cx: &'a Context, _: &'static str, members: Members) -> 
 
 pub(crate) fn describe<'a>(cx: &'a Context, _: &'static str, members: Members) -> Running<'a> {
     Box::pin(async move {
-        let home = Home::of(cx, Some(text(&members.named, "UserPoolId"))).await?;
-        let app = home.client(Some(text(&members.named, "ClientId"))).await?;
+        let home = Home::of(cx, text(&members.named, "UserPoolId")).await?;
+        let app = home.client(text(&members.named, "ClientId")).await?;
         Ok(answer(&shown(&app)))
     })
 }
 
 pub(crate) fn update<'a>(cx: &'a Context, _: &'static str, members: Members) -> Running<'a> {
     Box::pin(async move {
-        let home = Home::of(cx, Some(text(&members.named, "UserPoolId"))).await?;
+        let home = Home::of(cx, text(&members.named, "UserPoolId")).await?;
         let id = text(&members.named, "ClientId").to_owned();
         let now_ms = home.now_ms();
         let change = |found: &mut Found<Client>| {
@@ -136,9 +136,9 @@ pub(crate) async fn delete_user_pool_client(
     cx: &Context,
     input: DeleteUserPoolClientRequest,
 ) -> Result<(), Error> {
-    let home = Home::of(cx, input.user_pool_id.as_deref()).await?;
+    let home = Home::of(cx, &input.user_pool_id).await?;
     for mut plan in cx.attempts() {
-        plan.delete(&home.client(input.client_id.as_deref()).await?.0);
+        plan.delete(&home.client(&input.client_id).await?.0);
         if cx.commit(plan).await? {
             return Ok(());
         }
@@ -150,12 +150,12 @@ pub(crate) async fn list_user_pool_clients(
     cx: &Context,
     input: ListUserPoolClientsRequest,
 ) -> Result<ListUserPoolClientsResponse, Error> {
-    let home = Home::of(cx, input.user_pool_id.as_deref()).await?;
+    let home = Home::of(cx, &input.user_pool_id).await?;
     let take = |found: Found<Client>| {
         let app = App(found);
         Some(UserPoolClientDescription {
             client_id: Some(app.id().to_owned()),
-            user_pool_id: input.user_pool_id.clone(),
+            user_pool_id: Some(input.user_pool_id.clone()),
             client_name: Some(text(app.settings(), "ClientName").to_owned()),
         })
     };

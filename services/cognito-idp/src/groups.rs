@@ -24,8 +24,8 @@ fn missing() -> Error {
     Error::new(codes::RESOURCE_NOT_FOUND, "Group not found.")
 }
 
-async fn find(home: &Home, name: Option<&str>) -> Result<Found<Group>, Error> {
-    let name = home.name(name.unwrap_or_default());
+async fn find(home: &Home, name: &str) -> Result<Found<Group>, Error> {
+    let name = home.name(name);
     home.cx.get::<Group>(&name).await?.ok_or_else(missing)
 }
 
@@ -47,8 +47,8 @@ pub(crate) async fn create_group(
     cx: &Context,
     input: CreateGroupRequest,
 ) -> Result<CreateGroupResponse, Error> {
-    let home = Home::of(cx, input.user_pool_id.as_deref()).await?;
-    let name = home.name(&input.group_name.unwrap_or_default());
+    let home = Home::of(cx, &input.user_pool_id).await?;
+    let name = home.name(&input.group_name);
     let group = Group {
         id: cx.uuid(),
         created_ms: home.now_ms(),
@@ -84,8 +84,8 @@ pub(crate) async fn get_group(
     cx: &Context,
     input: GetGroupRequest,
 ) -> Result<GetGroupResponse, Error> {
-    let home = Home::of(cx, input.user_pool_id.as_deref()).await?;
-    let group = find(&home, input.group_name.as_deref()).await?;
+    let home = Home::of(cx, &input.user_pool_id).await?;
+    let group = find(&home, &input.group_name).await?;
     Ok(GetGroupResponse {
         group: Some(shown(&group)),
     })
@@ -95,8 +95,8 @@ pub(crate) async fn update_group(
     cx: &Context,
     input: UpdateGroupRequest,
 ) -> Result<UpdateGroupResponse, Error> {
-    let home = Home::of(cx, input.user_pool_id.as_deref()).await?;
-    let name = home.name(input.group_name.as_deref().unwrap_or_default());
+    let home = Home::of(cx, &input.user_pool_id).await?;
+    let name = home.name(&input.group_name);
     let now_ms = home.now_ms();
     let change = |found: &mut Found<Group>| {
         let group = &mut found.value;
@@ -114,9 +114,9 @@ pub(crate) async fn update_group(
 
 /// Deletes a group. Its users keep the id, which no other group has.
 pub(crate) async fn delete_group(cx: &Context, input: DeleteGroupRequest) -> Result<(), Error> {
-    let home = Home::of(cx, input.user_pool_id.as_deref()).await?;
+    let home = Home::of(cx, &input.user_pool_id).await?;
     for mut plan in cx.attempts() {
-        plan.delete(&find(&home, input.group_name.as_deref()).await?);
+        plan.delete(&find(&home, &input.group_name).await?);
         if cx.commit(plan).await? {
             return Ok(());
         }
@@ -128,7 +128,7 @@ pub(crate) async fn list_groups(
     cx: &Context,
     input: ListGroupsRequest,
 ) -> Result<ListGroupsResponse, Error> {
-    let home = Home::of(cx, input.user_pool_id.as_deref()).await?;
+    let home = Home::of(cx, &input.user_pool_id).await?;
     let take = |found: Found<Group>| Some(shown(&found));
     let after = after(input.next_token.as_deref())?;
     let limit = limit(input.limit);
@@ -143,10 +143,10 @@ pub(crate) async fn admin_add_user_to_group(
     cx: &Context,
     input: AdminAddUserToGroupRequest,
 ) -> Result<(), Error> {
-    let home = Home::of(cx, input.user_pool_id.as_deref()).await?;
-    let group = find(&home, input.group_name.as_deref()).await?;
-    let user = home.user(input.username.as_deref()).await?;
-    let name = input.group_name.unwrap_or_default();
+    let home = Home::of(cx, &input.user_pool_id).await?;
+    let group = find(&home, &input.group_name).await?;
+    let user = home.user(&input.username).await?;
+    let name = input.group_name;
     let change = |user: &mut User, _: &mut Secrets| {
         user.groups.insert(name.clone(), group.value.id.clone());
         match user.groups.len() <= GROUPS_PER_USER_MAX {
@@ -164,10 +164,10 @@ pub(crate) async fn admin_remove_user_from_group(
     cx: &Context,
     input: AdminRemoveUserFromGroupRequest,
 ) -> Result<(), Error> {
-    let home = Home::of(cx, input.user_pool_id.as_deref()).await?;
-    find(&home, input.group_name.as_deref()).await?;
-    let user = home.user(input.username.as_deref()).await?;
-    let name = input.group_name.unwrap_or_default();
+    let home = Home::of(cx, &input.user_pool_id).await?;
+    find(&home, &input.group_name).await?;
+    let user = home.user(&input.username).await?;
+    let name = input.group_name;
     let change = |user: &mut User, _: &mut Secrets| {
         user.groups.remove(&name);
         Ok(())
@@ -193,8 +193,8 @@ pub(crate) async fn admin_list_groups_for_user(
     cx: &Context,
     input: AdminListGroupsForUserRequest,
 ) -> Result<AdminListGroupsForUserResponse, Error> {
-    let home = Home::of(cx, input.user_pool_id.as_deref()).await?;
-    let user = home.user(input.username.as_deref()).await?;
+    let home = Home::of(cx, &input.user_pool_id).await?;
+    let user = home.user(&input.username).await?;
     let groups = of_user(&home, &user.value).await?;
     Ok(AdminListGroupsForUserResponse {
         groups: Some(groups.iter().map(shown).collect()),
@@ -206,8 +206,8 @@ pub(crate) async fn list_users_in_group(
     cx: &Context,
     input: ListUsersInGroupRequest,
 ) -> Result<ListUsersInGroupResponse, Error> {
-    let home = Home::of(cx, input.user_pool_id.as_deref()).await?;
-    let group = find(&home, input.group_name.as_deref()).await?;
+    let home = Home::of(cx, &input.user_pool_id).await?;
+    let group = find(&home, &input.group_name).await?;
     let place = (input.next_token.as_deref(), limit(input.limit));
     let is_member = |user: &User| user.groups.values().any(|id| *id == group.value.id);
     let (users, next_token) = matching(&home, place, is_member).await?;

@@ -54,8 +54,7 @@ fn unknown(cx: &Context, refusal: Error) -> Error {
 
 impl Home {
     /// Returns a pool of the caller's account.
-    pub(crate) async fn of(cx: &Context, id: Option<&str>) -> Result<Self, Error> {
-        let id = id.unwrap_or_default();
+    pub(crate) async fn of(cx: &Context, id: &str) -> Result<Self, Error> {
         let pool = cx.get::<Pool>(id).await?.ok_or_else(|| no_pool(id))?;
         let cx = cx.clone();
         Ok(Self { cx, pool })
@@ -67,23 +66,21 @@ impl Home {
         let (account, _) = known.ok_or_else(|| unknown(cx, no_pool(id)))?;
         let mut own = cx.in_account(&account);
         own.caller.source = cx.caller.source;
-        Self::of(&own, Some(id)).await
+        Self::of(&own, id).await
     }
 
     /// Returns a client and its pool, for a request that needs no signature.
-    pub(crate) async fn of_client(cx: &Context, id: Option<&str>) -> Result<(Self, App), Error> {
-        let id = id.unwrap_or_default();
+    pub(crate) async fn of_client(cx: &Context, id: &str) -> Result<(Self, App), Error> {
         let known = cx.platform.mirror().by_id::<Client>(id);
         let (_, name) = known.ok_or_else(|| unknown(cx, no_client(id)))?;
         let (pool, _) = name.split_once('/').ok_or_else(|| no_client(id))?;
         let home = Self::anywhere(cx, pool).await?;
-        let app = home.client(Some(id)).await?;
+        let app = home.client(id).await?;
         Ok((home, app))
     }
 
     /// Returns a client of the pool.
-    pub(crate) async fn client(&self, id: Option<&str>) -> Result<App, Error> {
-        let id = id.unwrap_or_default();
+    pub(crate) async fn client(&self, id: &str) -> Result<App, Error> {
         let found = self.cx.get::<Client>(&self.name(id)).await?;
         Ok(App(found.ok_or_else(|| no_client(id))?))
     }

@@ -81,11 +81,13 @@ fn pools(service: Service) -> Service {
         .on(pools::delete_user_pool)
         .on_each(&["DescribeUserPool"], pools::describe)
         .on(pools::get_user_pool_mfa_config)
-        .on(pools::list_tags_for_resource)
+        .on_tags(
+            &["TagResource", "UntagResource", "ListTagsForResource"],
+            pools::TAGS,
+            |cx, request| Box::pin(pools::tags(cx, request)),
+        )
         .on(pools::list_user_pools)
         .on(pools::set_user_pool_mfa_config)
-        .on(pools::tag_resource)
-        .on(pools::untag_resource)
         .on_each(&["UpdateUserPool"], pools::update)
         .on_each(&["CreateUserPoolClient"], clients::create)
         .on(clients::delete_user_pool_client)
@@ -176,7 +178,7 @@ fn authorize<'a>(
             return Ok(());
         }
         let arns = resources(cx.scope(), operation.name, &members.named);
-        cx.check_operation("cognito-idp", operation, members, &arns)?;
+        cx.check_operation("cognito-idp", operation, &arns)?;
         // On AWS, the caller creates the grant with which Cognito uses the key of custom senders.
         let functions = members.named.get("LambdaConfig");
         match functions.and_then(|functions| functions["KMSKeyID"].as_str()) {

@@ -86,7 +86,7 @@ async fn client(home: &Home, parts: &Parts, given: &Parameters) -> Result<Attemp
             (get("client_id").unwrap_or_default(), get("client_secret"))
         }
     };
-    let app = home.client(Some(id)).await?;
+    let app = home.client(id).await?;
     if !app.check_secret(secret) {
         return Err(invalid("invalid_client"));
     }
@@ -225,7 +225,7 @@ pub(crate) async fn revoke(home: &Home, parts: &Parts, given: &Parameters) -> Re
 pub(crate) async fn user_info(home: &Home, parts: &Parts) -> Response<Bytes> {
     let token = parts.headers.get(AUTHORIZATION);
     let token = token.and_then(|value| value.to_str().ok()?.strip_prefix("Bearer "));
-    match Bearer::of(&home.cx, token, "openid").await {
+    match Bearer::of(&home.cx, token.unwrap_or_default(), "openid").await {
         Ok(bearer) if bearer.home.id() == home.id() => {
             let mut attributes = bearer.user.value.attributes;
             attributes.retain(|name, _| bearer.app.reads(name));

@@ -196,7 +196,7 @@ pub(crate) async fn serve(cx: &Context, parts: &Parts, body: &Bytes) -> Response
     let Some(place) = place(cx.platform.mirror(), parts) else {
         return missing();
     };
-    let Ok(home) = Home::of(cx, Some(&place.pool)).await else {
+    let Ok(home) = Home::of(cx, &place.pool).await else {
         return missing();
     };
     let query = parts.uri.query().unwrap_or_default();
@@ -222,7 +222,7 @@ pub(crate) async fn serve(cx: &Context, parts: &Parts, body: &Bytes) -> Response
 async fn logout(home: &Home, place: &Place, query: &str) -> Response<Bytes> {
     let given = form(query.as_bytes());
     let get = |name: &str| given.get(name).map_or("", String::as_str);
-    let app = home.client(Some(get("client_id"))).await;
+    let app = home.client(get("client_id")).await;
     let uri = get("logout_uri");
     match app {
         Ok(app) if lists(app.settings(), "LogoutURLs", uri) => redirect(uri),
@@ -240,7 +240,7 @@ async fn login(
     (parts, body): (&Parts, &Bytes),
 ) -> Result<Response<Bytes>, Error> {
     let app = home
-        .client(query.get("client_id").map(String::as_str))
+        .client(query.get("client_id").map_or("", String::as_str))
         .await?;
     let wish = Wish::read(&app, query)?;
     if parts.method == Method::GET {

@@ -1,6 +1,6 @@
 //! User pools.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use aws_lc_rs::encoding::{AsDer, Pkcs8V1Der};
 use aws_lc_rs::rsa::{KeyPair, KeySize};
@@ -8,7 +8,8 @@ use aws_lc_rs::signature::KeyPair as _;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use hearth_kit::{
-    Answer, Context, Error, Found, Members, New, Running, Stored, timestamp, too_many_writers,
+    Answer, Context, Error, Found, Members, New, Running, Stored, TagError, TagRequest, TagRules,
+    Tags, timestamp, too_many_writers,
 };
 use hearth_node::blocking;
 use serde_json::{Value, json};
@@ -19,16 +20,13 @@ use crate::documents::{Alias, Client, Group, Keys, Object, Pool, Server, User, b
 use crate::home::{Home, invalid, no_pool, random, text};
 use crate::model::{
     AddCustomAttributesRequest, AddCustomAttributesResponse, DeleteUserPoolRequest,
-    GetUserPoolMfaConfigRequest, GetUserPoolMfaConfigResponse, ListTagsForResourceRequest,
-    ListTagsForResourceResponse, ListUserPoolsRequest, ListUserPoolsResponse,
-    SetUserPoolMfaConfigRequest, SetUserPoolMfaConfigResponse, SoftwareTokenMfaConfigType,
-    TagResourceRequest, TagResourceResponse, UntagResourceRequest, UntagResourceResponse,
-    UserPoolDescriptionType, codes,
+    GetUserPoolMfaConfigRequest, GetUserPoolMfaConfigResponse, ListUserPoolsRequest,
+    ListUserPoolsResponse, SetUserPoolMfaConfigRequest, SetUserPoolMfaConfigResponse,
+    SoftwareTokenMfaConfigType, UserPoolDescriptionType, codes,
 };
 
 /// <https://docs.aws.amazon.com/cognito/latest/developerguide/limits.html>
 const POOLS_MAX: u32 = 1_000;
-const TAGS_MAX: usize = 50;
 /// Documents that one transaction deletes.
 const DELETED: usize = 50;
 /// Such transactions of one request. They delete twice as many users as a pool can have.
@@ -172,7 +170,7 @@ async fn keys(cx: &Context) -> Result<(Keys, Vec<u8>), Error> {
 
 pub(crate) fn create<'a>(cx: &'a Context, _: &'static str, members: Members) -> Running<'a> {
     Box::pin(async move {
-        let tags: BTreeMap<String, String> = part(&members.named, "UserPoolTags");
+        let tags = TAGS.create(part::<Option<Tags>>(&members.named, "UserPoolTags"))?;
         let (keys, public) = keys(cx).await?;
         let mut key_id = [0; 32];
         cx.platform.fill_random(&mut key_id);
@@ -214,7 +212,7 @@ pub(crate) fn create<'a>(cx: &'a Context, _: &'static str, members: Members) -> 
 
 pub(crate) fn describe<'a>(cx: &'a Context, _: &'static str, members: Members) -> Running<'a> {
     Box::pin(async move {
-        let home = Home::of(cx, Some(text(&members.named, "UserPoolId"))).await?;
+        let home = Home::of(cx, text(&members.named, "UserPoolId")).await?;
         Ok(answer(&json!({ "UserPool": shown(cx, &home.pool) })))
     })
 }
@@ -228,7 +226,7 @@ pub(crate) fn update<'a>(cx: &'a Context, _: &'static str, members: Members) -> 
             found.value.settings = settings(members.named.clone(), Some(&before))?;
             found.value.modified_ms = now_ms;
             if members.named.contains_key("UserPoolTags") {
-                found.tags = part(&members.named, "UserPoolTags");
+                found.tags = TAGS.create(part::<Option<Tags>>(&members.named, "UserPoolTags"))?;
             }
             Ok(())
         };
@@ -253,7 +251,9 @@ pub(crate) async fn list_user_pools(
         })
     };
     let after = after(input.next_token.as_deref())?;
-    let (pools, next_token) = cx.list("", after, limit(input.max_results), take).await?;
+    let (pools, next_token) = cx
+        .list("", after, limit(Some(input.max_results)), take)
+        .await?;
     Ok(ListUserPoolsResponse {
         user_pools: Some(pools),
         next_token,
@@ -288,7 +288,7 @@ pub(crate) async fn delete_user_pool(
     cx: &Context,
     input: DeleteUserPoolRequest,
 ) -> Result<(), Error> {
-    let home = Home::of(cx, input.user_pool_id.as_deref()).await?;
+    let home = Home::of(cx, &input.user_pool_id).await?;
     if text(home.settings(), "DeletionProtection") == "ACTIVE" {
         return Err(invalid(
             "The user pool cannot be deleted because deletion protection is activated. Deletion protection must be inactivated first.",
@@ -320,7 +320,7 @@ pub(crate) async fn add_custom_attributes(
     cx: &Context,
     input: AddCustomAttributesRequest,
 ) -> Result<AddCustomAttributesResponse, Error> {
-    let id = input.user_pool_id.unwrap_or_default();
+    let id = input.user_pool_id;
     let wanted = json!(input.custom_attributes);
     let change = |found: &mut Found<Pool>| {
         let settings = &mut found.value.settings;
@@ -358,7 +358,7 @@ pub(crate) async fn get_user_pool_mfa_config(
     cx: &Context,
     input: GetUserPoolMfaConfigRequest,
 ) -> Result<GetUserPoolMfaConfigResponse, Error> {
-    let home = Home::of(cx, input.user_pool_id.as_deref()).await?;
+    let home = Home::of(cx, &input.user_pool_id).await?;
     Ok(factors(home.settings()))
 }
 
@@ -366,7 +366,7 @@ pub(crate) async fn set_user_pool_mfa_config(
     cx: &Context,
     input: SetUserPoolMfaConfigRequest,
 ) -> Result<SetUserPoolMfaConfigResponse, Error> {
-    let id = input.user_pool_id.unwrap_or_default();
+    let id = input.user_pool_id;
     let setting = input.mfa_configuration.unwrap_or_else(|| "OFF".to_owned());
     let change = |found: &mut Found<Pool>| {
         let value = setting.as_str().into();
@@ -383,51 +383,17 @@ pub(crate) async fn set_user_pool_mfa_config(
     })
 }
 
-/// Returns the id of the pool in an ARN. Policies were asked about the whole ARN, so a part of it
-/// does not name a pool.
-fn id_of<'a>(cx: &Context, named: Option<&'a str>) -> &'a str {
-    let named = named.unwrap_or_default();
-    named.strip_prefix(&arn(cx, "")).unwrap_or(named)
-}
+pub(crate) const TAGS: TagRules = TagRules::new(|error| match error {
+    TagError::TooMany => invalid("A user pool has at most 50 tags."),
+    _ => invalid(error.to_string()),
+});
 
-pub(crate) async fn tag_resource(
-    cx: &Context,
-    input: TagResourceRequest,
-) -> Result<TagResourceResponse, Error> {
-    let id = id_of(cx, input.resource_arn.as_deref());
-    let change = |found: &mut Found<Pool>| {
-        found.tags.extend(input.tags.clone().unwrap_or_default());
-        match found.tags.len() <= TAGS_MAX {
-            true => Ok(()),
-            false => Err(invalid("A user pool has at most 50 tags.")),
-        }
-    };
-    let changed = cx.update(id, change).await?;
-    changed.ok_or_else(|| no_pool(id))?;
-    Ok(TagResourceResponse::default())
-}
-
-pub(crate) async fn untag_resource(
-    cx: &Context,
-    input: UntagResourceRequest,
-) -> Result<UntagResourceResponse, Error> {
-    let id = id_of(cx, input.resource_arn.as_deref());
-    let keys = input.tag_keys.as_deref().unwrap_or_default();
-    let change = |found: &mut Found<Pool>| {
-        found.tags.retain(|key, _| !keys.contains(key));
-        Ok(())
-    };
-    let changed = cx.update(id, change).await?;
-    changed.ok_or_else(|| no_pool(id))?;
-    Ok(UntagResourceResponse::default())
-}
-
-pub(crate) async fn list_tags_for_resource(
-    cx: &Context,
-    input: ListTagsForResourceRequest,
-) -> Result<ListTagsForResourceResponse, Error> {
-    let home = Home::of(cx, Some(id_of(cx, input.resource_arn.as_deref()))).await?;
-    Ok(ListTagsForResourceResponse {
-        tags: Some(home.pool.tags),
-    })
+/// Changes or lists the tags of a pool.
+pub(crate) async fn tags(cx: &Context, request: TagRequest) -> Result<Tags, Error> {
+    // Policies were evaluated for the whole ARN, so a part of it does not name a pool.
+    let named = &request.resource;
+    let id = named.strip_prefix(&arn(cx, "")).unwrap_or(named);
+    cx.apply_tags::<Pool>(id, &request)
+        .await?
+        .ok_or_else(|| no_pool(id))
 }

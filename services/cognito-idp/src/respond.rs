@@ -4,7 +4,7 @@ use hearth_kit::{Answer, Context, Error, Found, Members, Running};
 
 use crate::documents::{Secrets, Status, User};
 use crate::home::{invalid, unauthorized};
-use crate::model::{AdminRespondToAuthChallengeRequest, InitiateAuthResponse, codes};
+use crate::model::{InitiateAuthResponse, RespondToAuthChallengeRequest, codes};
 use crate::signin::{Attempt, Parameters, Session, needed, parts_of, session_of, wrong};
 use crate::users::Claiming;
 use crate::{apps, attributes, custom, passwords};
@@ -95,12 +95,18 @@ pub(crate) fn respond<'a>(
     members: Members,
 ) -> Running<'a> {
     Box::pin(async move {
-        let input: AdminRespondToAuthChallengeRequest = members.into_input()?;
+        // Only the administrator's operation has this member. It has all others that are used here.
+        let pool = members
+            .named
+            .get("UserPoolId")
+            .and_then(serde_json::Value::as_str)
+            .map(str::to_owned);
+        let input: RespondToAuthChallengeRequest = members.into_input()?;
         let is_admin = operation.starts_with("Admin");
-        let pool = input.user_pool_id.as_deref().filter(|_| is_admin);
-        let place = (pool, input.client_id.as_deref());
+        let pool = pool.as_deref().filter(|_| is_admin);
+        let place = (pool, input.client_id.as_str());
         let attempt = Attempt::of(cx, place, input.client_metadata).await?;
-        let challenge = input.challenge_name.unwrap_or_default();
+        let challenge = input.challenge_name;
         let given = input.challenge_responses.unwrap_or_default();
         let session = input.session.unwrap_or_default();
         let hash = given.get("SECRET_HASH").map(String::as_str);

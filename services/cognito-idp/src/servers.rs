@@ -30,8 +30,8 @@ fn missing() -> Error {
 fn shown(found: &Found<Server>) -> ResourceServerType {
     let (pool, identifier) = found.name.split_once('/').unwrap_or_default();
     let scope = |(name, description): (&String, &String)| ResourceServerScopeType {
-        scope_name: Some(name.clone()),
-        scope_description: Some(description.clone()),
+        scope_name: name.clone(),
+        scope_description: description.clone(),
     };
     ResourceServerType {
         user_pool_id: Some(pool.to_owned()),
@@ -45,7 +45,7 @@ fn shown(found: &Found<Server>) -> ResourceServerType {
 fn named(scopes: Option<Vec<ResourceServerScopeType>>) -> BTreeMap<String, String> {
     let scopes = scopes.unwrap_or_default().into_iter();
     scopes
-        .filter_map(|one| Some((one.scope_name?, one.scope_description.unwrap_or_default())))
+        .map(|one| (one.scope_name, one.scope_description))
         .collect()
 }
 
@@ -53,12 +53,12 @@ pub(crate) async fn create_resource_server(
     cx: &Context,
     input: CreateResourceServerRequest,
 ) -> Result<CreateResourceServerResponse, Error> {
-    let home = Home::of(cx, input.user_pool_id.as_deref()).await?;
+    let home = Home::of(cx, &input.user_pool_id).await?;
     let found = Found {
-        name: home.name(&input.identifier.unwrap_or_default()),
+        name: home.name(&input.identifier),
         revision: 0,
         value: Server {
-            name: input.name.unwrap_or_default(),
+            name: input.name,
             scopes: named(input.scopes),
         },
         tags: BTreeMap::new(),
@@ -93,8 +93,8 @@ pub(crate) async fn describe_resource_server(
     cx: &Context,
     input: DescribeResourceServerRequest,
 ) -> Result<DescribeResourceServerResponse, Error> {
-    let home = Home::of(cx, input.user_pool_id.as_deref()).await?;
-    let name = home.name(&input.identifier.unwrap_or_default());
+    let home = Home::of(cx, &input.user_pool_id).await?;
+    let name = home.name(&input.identifier);
     let found = cx.get::<Server>(&name).await?.ok_or_else(missing)?;
     Ok(DescribeResourceServerResponse {
         resource_server: Some(shown(&found)),
@@ -105,11 +105,11 @@ pub(crate) async fn update_resource_server(
     cx: &Context,
     input: UpdateResourceServerRequest,
 ) -> Result<UpdateResourceServerResponse, Error> {
-    let home = Home::of(cx, input.user_pool_id.as_deref()).await?;
-    let name = home.name(&input.identifier.unwrap_or_default());
+    let home = Home::of(cx, &input.user_pool_id).await?;
+    let name = home.name(&input.identifier);
     let scopes = named(input.scopes);
     let change = |found: &mut Found<Server>| {
-        found.value.name = input.name.clone().unwrap_or_default();
+        found.value.name = input.name.clone();
         found.value.scopes.clone_from(&scopes);
         Ok(shown(found))
     };
@@ -123,8 +123,8 @@ pub(crate) async fn delete_resource_server(
     cx: &Context,
     input: DeleteResourceServerRequest,
 ) -> Result<(), Error> {
-    let home = Home::of(cx, input.user_pool_id.as_deref()).await?;
-    let name = home.name(&input.identifier.unwrap_or_default());
+    let home = Home::of(cx, &input.user_pool_id).await?;
+    let name = home.name(&input.identifier);
     for mut plan in cx.attempts() {
         plan.delete(&cx.get::<Server>(&name).await?.ok_or_else(missing)?);
         if cx.commit(plan).await? {
@@ -138,7 +138,7 @@ pub(crate) async fn list_resource_servers(
     cx: &Context,
     input: ListResourceServersRequest,
 ) -> Result<ListResourceServersResponse, Error> {
-    let home = Home::of(cx, input.user_pool_id.as_deref()).await?;
+    let home = Home::of(cx, &input.user_pool_id).await?;
     let take = |found: Found<Server>| Some(shown(&found));
     let after = after(input.next_token.as_deref())?;
     let limit = limit(input.max_results);
@@ -168,8 +168,8 @@ pub(crate) async fn create_user_pool_domain(
     cx: &Context,
     input: CreateUserPoolDomainRequest,
 ) -> Result<CreateUserPoolDomainResponse, Error> {
-    let mut home = Home::of(cx, input.user_pool_id.as_deref()).await?;
-    let domain = input.domain.unwrap_or_default();
+    let mut home = Home::of(cx, &input.user_pool_id).await?;
+    let domain = input.domain;
     let is_custom = domain.contains('.');
     // APIs have domains of their own, and would get the passwords of the users.
     let kinds = [Domain::KIND, "apigateway/domain", "apigatewayv2/domain"];
@@ -225,7 +225,7 @@ pub(crate) async fn describe_user_pool_domain(
     cx: &Context,
     input: DescribeUserPoolDomainRequest,
 ) -> Result<DescribeUserPoolDomainResponse, Error> {
-    let found = cx.get::<Domain>(&input.domain.unwrap_or_default()).await?;
+    let found = cx.get::<Domain>(&input.domain).await?;
     let described = |found: Found<Domain>| DomainDescriptionType {
         user_pool_id: Some(found.value.pool),
         aws_account_id: Some(cx.account().as_str().to_owned()),
@@ -250,11 +250,11 @@ pub(crate) async fn update_user_pool_domain(
         "ManagedLoginVersion": input.managed_login_version,
     });
     let settings = settings.as_object().cloned().unwrap_or_default();
-    let domain = input.domain.unwrap_or_default();
+    let domain = input.domain;
     let missing = || invalid("No such domain or user pool exists.");
     let change = |found: &mut Found<Domain>| {
         // Policies were asked about this pool.
-        if Some(&found.value.pool) != input.user_pool_id.as_ref() {
+        if found.value.pool != input.user_pool_id {
             return Err(missing());
         }
         found.value.settings.clone_from(&settings);
@@ -273,11 +273,11 @@ pub(crate) async fn delete_user_pool_domain(
     cx: &Context,
     input: DeleteUserPoolDomainRequest,
 ) -> Result<DeleteUserPoolDomainResponse, Error> {
-    let domain = input.domain.unwrap_or_default();
+    let domain = input.domain;
     let missing = || invalid("No such domain or user pool exists.");
     for mut plan in cx.attempts() {
         let found = cx.get::<Domain>(&domain).await?.ok_or_else(missing)?;
-        if Some(&found.value.pool) != input.user_pool_id.as_ref() {
+        if found.value.pool != input.user_pool_id {
             return Err(missing());
         }
         if let Some(mut pool) = cx.get::<Pool>(&found.value.pool).await? {

@@ -11,9 +11,7 @@ use serde_json::{Value, json};
 
 use crate::documents::{Secrets, Status, User, part, text_of};
 use crate::home::{App, Home, invalid, unauthorized};
-use crate::model::{
-    AdminInitiateAuthRequest, AuthenticationResultType, InitiateAuthResponse, codes,
-};
+use crate::model::{AuthenticationResultType, InitiateAuthRequest, InitiateAuthResponse, codes};
 use crate::tokens::{self, Grant, OWN_SCOPE};
 use crate::triggers::{self, Event};
 use crate::users::{Claiming, no_user};
@@ -83,11 +81,11 @@ impl Attempt {
     /// Finds the client of a request. Administrators name the pool too, and sign the request.
     pub(crate) async fn of(
         cx: &Context,
-        (pool, client): (Option<&str>, Option<&str>),
+        (pool, client): (Option<&str>, &str),
         metadata: Option<Parameters>,
     ) -> Result<Self, Error> {
         let (home, app) = match pool {
-            Some(_) => {
+            Some(pool) => {
                 let home = Home::of(cx, pool).await?;
                 let app = home.client(client).await?;
                 (home, app)
@@ -404,14 +402,20 @@ pub(crate) fn initiate<'a>(
     members: Members,
 ) -> Running<'a> {
     Box::pin(async move {
-        let input: AdminInitiateAuthRequest = members.into_input()?;
+        // Only the administrator's operation has this member. It has all others that are used here.
+        let pool = members
+            .named
+            .get("UserPoolId")
+            .and_then(serde_json::Value::as_str)
+            .map(str::to_owned);
+        let input: InitiateAuthRequest = members.into_input()?;
         let is_admin = operation.starts_with("Admin");
-        let flow = input.auth_flow.unwrap_or_default();
+        let flow = input.auth_flow;
         if !is_admin && flow.starts_with("ADMIN_") {
             return Err(invalid("Initiate Auth method not supported."));
         }
-        let pool = input.user_pool_id.as_deref().filter(|_| is_admin);
-        let place = (pool, input.client_id.as_deref());
+        let pool = pool.as_deref().filter(|_| is_admin);
+        let place = (pool, input.client_id.as_str());
         let attempt = Attempt::of(cx, place, input.client_metadata).await?;
         let given = input.auth_parameters.unwrap_or_default();
         Answer::of(&attempt.begin(&flow, &given).await?)

@@ -89,15 +89,15 @@ pub(crate) fn check_login(home: &Home, login: &str) -> Result<(), Error> {
 }
 
 pub(crate) async fn sign_up(cx: &Context, input: SignUpRequest) -> Result<SignUpResponse, Error> {
-    let (home, app) = Home::of_client(cx, input.client_id.as_deref()).await?;
-    let login = input.username.unwrap_or_default();
+    let (home, app) = Home::of_client(cx, &input.client_id).await?;
+    let login = input.username;
     app.check_hash(input.secret_hash.as_deref(), &[&login])?;
     let rules: AdminCreateUserConfigType =
         documents::part(home.settings(), "AdminCreateUserConfig");
     if rules.allow_admin_create_user_only == Some(true) {
         return Err(unauthorized("SignUp is not permitted for this user pool"));
     }
-    let values = named(input.user_attributes);
+    let values = named(input.user_attributes.into_iter().flatten());
     check_login(&home, &login)?;
     attributes::check_writable(&app, &values)?;
     let password = input.password.unwrap_or_default();
@@ -106,7 +106,7 @@ pub(crate) async fn sign_up(cx: &Context, input: SignUpRequest) -> Result<SignUp
     attributes::check(home.settings(), &user.attributes, None)?;
     attributes::check_whole(home.settings(), &user.attributes)?;
     let metadata = input.client_metadata.unwrap_or_default();
-    let validation = named(input.validation_data);
+    let validation = named(input.validation_data.into_iter().flatten());
     let reason = ("PreSignUp_SignUp", app.id());
     let response = before(&home, reason, (&login, &user), (&validation, &metadata)).await?;
     let wished = Wished::of(&response);
@@ -170,10 +170,10 @@ pub(crate) async fn confirm_sign_up(
     cx: &Context,
     input: ConfirmSignUpRequest,
 ) -> Result<ConfirmSignUpResponse, Error> {
-    let (home, app) = Home::of_client(cx, input.client_id.as_deref()).await?;
-    let login = input.username.unwrap_or_default();
+    let (home, app) = Home::of_client(cx, &input.client_id).await?;
+    let login = input.username;
     app.check_hash(input.secret_hash.as_deref(), &[&login])?;
-    let code = input.confirmation_code.unwrap_or_default();
+    let code = input.confirmation_code;
     let Some(user) = home.find(&login).await? else {
         return Err(missing(&app));
     };
@@ -230,8 +230,8 @@ pub(crate) async fn resend_confirmation_code(
     cx: &Context,
     input: ResendConfirmationCodeRequest,
 ) -> Result<ResendConfirmationCodeResponse, Error> {
-    let (home, app) = Home::of_client(cx, input.client_id.as_deref()).await?;
-    let login = input.username.unwrap_or_default();
+    let (home, app) = Home::of_client(cx, &input.client_id).await?;
+    let login = input.username;
     app.check_hash(input.secret_hash.as_deref(), &[&login])?;
     let sent = match home.find(&login).await? {
         None => invented((&home, &app), &login, no_user())?,
@@ -270,7 +270,7 @@ pub(crate) async fn send_reset(
     // The way `admin_only` sends nothing.
     let mut addresses = ways
         .iter()
-        .filter_map(|way| way.name.as_deref()?.strip_prefix("verified_"));
+        .filter_map(|way| way.name.strip_prefix("verified_"));
     let attribute =
         addresses.find(|name| !user.attribute(name).is_empty() && user.is_verified(name));
     let attribute = attribute.ok_or_else(|| {
@@ -290,8 +290,8 @@ pub(crate) async fn forgot_password(
     cx: &Context,
     input: ForgotPasswordRequest,
 ) -> Result<ForgotPasswordResponse, Error> {
-    let (home, app) = Home::of_client(cx, input.client_id.as_deref()).await?;
-    let login = input.username.unwrap_or_default();
+    let (home, app) = Home::of_client(cx, &input.client_id).await?;
+    let login = input.username;
     app.check_hash(input.secret_hash.as_deref(), &[&login])?;
     let sent = match home.find(&login).await? {
         None => Err(no_user()),
@@ -316,17 +316,17 @@ pub(crate) async fn confirm_forgot_password(
     cx: &Context,
     input: ConfirmForgotPasswordRequest,
 ) -> Result<ConfirmForgotPasswordResponse, Error> {
-    let (home, app) = Home::of_client(cx, input.client_id.as_deref()).await?;
-    let login = input.username.unwrap_or_default();
+    let (home, app) = Home::of_client(cx, &input.client_id).await?;
+    let login = input.username;
     app.check_hash(input.secret_hash.as_deref(), &[&login])?;
-    let password = input.password.unwrap_or_default();
+    let password = input.password;
     passwords::check(&passwords::policy(&home), &password)?;
     let found = home.find(&login).await?;
     // The answer about a missing user takes as long as that for a wrong code.
     let username = found.as_ref().map_or(&login, |user| &user.value.username);
     let sealed = passwords::sealed(&home, username, &password).await?;
     let user = found.ok_or_else(|| missing(&app))?;
-    let code = input.confirmation_code.unwrap_or_default();
+    let code = input.confirmation_code;
     let code = (PASSWORD, code.as_str(), Claiming::Free);
     let changed = home.with_code(&user.name, code, |user, secrets, _| {
         user.status = Status::Confirmed;

@@ -291,9 +291,8 @@ pub(crate) struct Bearer {
 
 impl Bearer {
     /// Finds the user of an access token, which needs a scope.
-    pub(crate) async fn of(cx: &Context, token: Option<&str>, scope: &str) -> Result<Self, Error> {
+    pub(crate) async fn of(cx: &Context, token: &str, scope: &str) -> Result<Self, Error> {
         let refused = || unauthorized("Invalid Access Token");
-        let token = token.unwrap_or_default();
         let claimed = unchecked(token).ok_or_else(refused)?;
         let (_, pool) = text(&claimed, "iss").rsplit_once('/').ok_or_else(refused)?;
         let home = Home::anywhere(cx, pool).await;
@@ -313,7 +312,7 @@ impl Bearer {
         if !text(&claims, "scope").split(' ').any(|one| one == scope) {
             return Err(unauthorized("Access Token does not have required scopes"));
         }
-        let app = home.client(Some(text(&claims, "client_id"))).await?;
+        let app = home.client(text(&claims, "client_id")).await?;
         let name = home.document(text(&claims, "username"));
         let user = home.cx.get::<User>(&name).await?;
         let same = |user: &Found<User>| user.value.attribute("sub") == text(&claims, "sub");
@@ -333,7 +332,7 @@ impl Bearer {
     }
 
     /// Finds the user of an operation of the pool itself.
-    pub(crate) async fn own(cx: &Context, token: Option<&str>) -> Result<Self, Error> {
+    pub(crate) async fn own(cx: &Context, token: &str) -> Result<Self, Error> {
         Self::of(cx, token, OWN_SCOPE).await
     }
 }

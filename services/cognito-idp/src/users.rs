@@ -65,7 +65,7 @@ impl Home {
     fn folded(&self, name: &str) -> String {
         let names: UsernameConfigurationType = part(self.settings(), "UsernameConfiguration");
         match names.case_sensitive {
-            Some(false) => name.to_lowercase(),
+            false => name.to_lowercase(),
             _ => name.to_owned(),
         }
     }
@@ -94,8 +94,8 @@ impl Home {
     }
 
     /// Returns a user that must exist.
-    pub(crate) async fn user(&self, login: Option<&str>) -> Result<Found<User>, Error> {
-        let found = self.find(login.unwrap_or_default()).await?;
+    pub(crate) async fn user(&self, login: &str) -> Result<Found<User>, Error> {
+        let found = self.find(login).await?;
         found.ok_or_else(no_user)
     }
 

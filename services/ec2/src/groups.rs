@@ -121,8 +121,8 @@ pub(crate) async fn create(
     let everywhere = Rule::for_all(store::new_id(cx, "sgr"), true, Peer::Range(Cidr::ALL));
     let group = SecurityGroup {
         vpc: input.vpc_id.unwrap_or_else(|| DEFAULT_VPC.to_owned()),
-        name: input.group_name.unwrap_or_default(),
-        description: input.description.unwrap_or_default(),
+        name: input.group_name,
+        description: input.description,
         rules: vec![everywhere],
     };
     check_name(&group.name)?;

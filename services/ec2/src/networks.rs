@@ -160,12 +160,12 @@ pub(crate) async fn vpc_attribute(
     cx: &Context,
     input: DescribeVpcAttributeRequest,
 ) -> Result<DescribeVpcAttributeResult, Error> {
-    let id = input.vpc_id.unwrap_or_default();
+    let id = input.vpc_id;
     store::have_default(cx).await?;
     let found = cx.get::<vpc::Vpc>(&id).await?;
     found.ok_or_else(|| errors::VPC.missing(&id))?;
     let of = |name: &str, value| {
-        let is_asked = input.attribute.as_deref() == Some(name);
+        let is_asked = input.attribute == name;
         is_asked.then_some(AttributeBooleanValue { value: Some(value) })
     };
     Ok(DescribeVpcAttributeResult {

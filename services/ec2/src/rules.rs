@@ -160,7 +160,10 @@ pub(crate) async fn authorize_egress(
     cx: &Context,
     input: AuthorizeSecurityGroupEgressRequest,
 ) -> Result<AuthorizeSecurityGroupEgressResult, Error> {
-    let (named, asked) = ((input.group_id.as_deref(), None), permissions_of!(input));
+    let (named, asked) = (
+        (Some(input.group_id.as_str()), None),
+        permissions_of!(input),
+    );
     let added = authorize(cx, (named, true), &asked, input.tag_specifications).await?;
     Ok(AuthorizeSecurityGroupEgressResult {
         return_: Some(true),
@@ -231,7 +234,10 @@ pub(crate) async fn revoke_egress(
     cx: &Context,
     input: RevokeSecurityGroupEgressRequest,
 ) -> Result<RevokeSecurityGroupEgressResult, Error> {
-    let (named, asked) = ((input.group_id.as_deref(), None), permissions_of!(input));
+    let (named, asked) = (
+        (Some(input.group_id.as_str()), None),
+        permissions_of!(input),
+    );
     let ids = input.security_group_rule_ids.unwrap_or_default();
     Ok(RevokeSecurityGroupEgressResult {
         revoked_security_group_rules: Some(revoke(cx, (named, true), &asked, &ids).await?),
@@ -329,11 +335,11 @@ pub(crate) async fn modify(
     cx: &Context,
     input: ModifySecurityGroupRulesRequest,
 ) -> Result<ModifySecurityGroupRulesResult, Error> {
-    let updates = input.security_group_rules.unwrap_or_default();
-    change(cx, (input.group_id.as_deref(), None), |group, groups| {
+    let updates = input.security_group_rules;
+    change(cx, (Some(input.group_id.as_str()), None), |group, groups| {
         let mut changed = Vec::new();
         for update in &updates {
-            let id = update.security_group_rule_id.as_deref().unwrap_or_default();
+            let id = update.security_group_rule_id.as_str();
             let index = group.rules.iter().position(|rule| rule.id == id);
             let index = index.ok_or_else(|| errors::RULE.missing(id))?;
             let asked = permission(update.security_group_rule.clone().unwrap_or_default());

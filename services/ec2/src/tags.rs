@@ -1,20 +1,20 @@
 //! The tags of VPCs, subnets, security groups and rules.
 
-use std::collections::BTreeMap;
-
 use hearth_core::vpc::{SecurityGroup, Subnet, Vpc};
-use hearth_kit::{Context, Error, Stored};
+use hearth_kit::{Context, Error, Stored, TagError, TagRules, Tags};
 
 use crate::errors::{self, Noun, invalid};
 use crate::model::{CreateTagsRequest, DeleteTagsRequest, Tag, TagSpecification};
 use crate::{rules, store};
 
-// The limits are those of "Tag restrictions" in the guide of EC2.
-const TAGS_MAX: usize = 50;
-const KEY_MAX: usize = 128;
-const VALUE_MAX: usize = 256;
-
-type Tags = BTreeMap<String, String>;
+const TAGS: TagRules = TagRules::new(|error| match error {
+    TagError::TooMany => Error::new(
+        errors::TAG_LIMIT,
+        "The maximum number of Tags for a resource has been reached.",
+    ),
+    TagError::Reserved => invalid("Tag keys starting with 'aws:' are reserved for internal use"),
+    _ => invalid(error.to_string()),
+});
 
 /// Returns tags as answers have them. Answers have no empty list.
 pub(crate) fn shown(tags: &Tags) -> Option<Vec<Tag>> {
@@ -23,28 +23,6 @@ pub(crate) fn shown(tags: &Tags) -> Option<Vec<Tag>> {
         value: Some(value.clone()),
     };
     (!tags.is_empty()).then(|| tags.iter().map(tag).collect())
-}
-
-fn add(tags: &mut Tags, added: &[Tag]) -> Result<(), Error> {
-    for tag in added {
-        let key = tag.key.clone().unwrap_or_default();
-        let value = tag.value.clone().unwrap_or_default();
-        if key.starts_with("aws:") {
-            let text = "Tag keys starting with 'aws:' are reserved for internal use";
-            return Err(invalid(text));
-        }
-        if !(1..=KEY_MAX).contains(&key.chars().count()) || value.chars().count() > VALUE_MAX {
-            return Err(invalid(format!(
-                "Tag keys have 1 to {KEY_MAX} characters, and values at most {VALUE_MAX}"
-            )));
-        }
-        tags.insert(key, value);
-    }
-    if tags.len() > TAGS_MAX {
-        let text = "The maximum number of Tags for a resource has been reached.";
-        return Err(Error::new(errors::TAG_LIMIT, text));
-    }
-    Ok(())
 }
 
 /// Returns the tags of a new resource of a type.
@@ -57,7 +35,7 @@ pub(crate) fn specified(all: Option<Vec<TagSpecification>>, kind: &str) -> Resul
                 format!("'{named}' is not a valid taggable resource type for this operation.");
             return Err(invalid(text));
         }
-        add(&mut tags, &one.tags.unwrap_or_default())?;
+        TAGS.add(&mut tags, one.tags.into_iter().flatten())?;
     }
     Ok(tags)
 }
@@ -103,11 +81,10 @@ async fn of_rule(cx: &Context, id: &str, change: Change<'_>) -> Result<(), Error
 }
 
 pub(crate) async fn create(cx: &Context, input: CreateTagsRequest) -> Result<(), Error> {
-    let (ids, added) = (
-        input.resources.unwrap_or_default(),
-        input.tags.unwrap_or_default(),
-    );
-    change_all(cx, &ids, &|tags| add(tags, &added)).await
+    change_all(cx, &input.resources, &|tags| {
+        TAGS.add(tags, input.tags.clone())
+    })
+    .await
 }
 
 /// Deletes the named tags, or else all. A tag that is named with a value must have that value.
@@ -125,5 +102,5 @@ pub(crate) async fn delete(cx: &Context, input: DeleteTagsRequest) -> Result<(),
         tags.retain(|key, value| !is_meant(key, value));
         Ok(())
     };
-    change_all(cx, input.resources.as_deref().unwrap_or_default(), &remove).await
+    change_all(cx, &input.resources, &remove).await
 }

@@ -80,7 +80,7 @@ pub(crate) async fn describe(
     cx: &Context,
     input: DescribeImagesRequest,
 ) -> Result<DescribeImagesResponse, Error> {
-    let (images, name) = (images(cx)?, input.repository_name.unwrap_or_default());
+    let (images, name) = (images(cx)?, input.repository_name);
     let known = cx.get::<Kept>(&name).await?;
     known.ok_or_else(|| not_found(cx, &name))?;
     let asked = input.image_ids.ok_or_else(|| {

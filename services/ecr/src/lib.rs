@@ -24,6 +24,7 @@ static MODEL: LazyLock<Model> = LazyLock::new(|| Model::read(include_str!("../mo
 /// Returns the service with its operations and their handlers.
 pub fn service() -> Service {
     Service::new(&MODEL, resources)
+        .tagging_on_create("TagResource", &["CreateRepository"])
         .authorizing(policies::authorize)
         .tagged(|cx, arn| Box::pin(cx.tags::<repositories::Kept>(arn.typed().1)))
         .on(repositories::create)
@@ -39,9 +40,11 @@ pub fn service() -> Service {
         .on(policies::put_lifecycle)
         .on(policies::get_lifecycle)
         .on(policies::delete_lifecycle)
-        .on(policies::tag)
-        .on(policies::untag)
-        .on(policies::list_tags)
+        .on_tags(
+            &["TagResource", "UntagResource", "ListTagsForResource"],
+            repositories::TAGS,
+            |cx, request| Box::pin(repositories::tags(cx, request)),
+        )
 }
 
 /// Returns the ARNs of a request's repositories.

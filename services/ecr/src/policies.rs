@@ -1,7 +1,5 @@
 //! The documents and the tags of repositories.
 
-use std::collections::BTreeMap;
-
 use hearth_aws_protocol::model::Operation;
 use hearth_core::Arn;
 use hearth_core::policy::Policy;
@@ -11,15 +9,10 @@ use serde_json::Value;
 use crate::model::{
     DeleteLifecyclePolicyRequest, DeleteLifecyclePolicyResponse, DeleteRepositoryPolicyRequest,
     DeleteRepositoryPolicyResponse, GetLifecyclePolicyRequest, GetLifecyclePolicyResponse,
-    GetRepositoryPolicyRequest, GetRepositoryPolicyResponse, ListTagsForResourceRequest,
-    ListTagsForResourceResponse, PutLifecyclePolicyRequest, PutLifecyclePolicyResponse,
-    SetRepositoryPolicyRequest, SetRepositoryPolicyResponse, Tag, TagResourceRequest,
-    TagResourceResponse, UntagResourceRequest, UntagResourceResponse, codes,
+    GetRepositoryPolicyRequest, GetRepositoryPolicyResponse, PutLifecyclePolicyRequest,
+    PutLifecyclePolicyResponse, SetRepositoryPolicyRequest, SetRepositoryPolicyResponse, codes,
 };
 use crate::repositories::{Kept, change, not_found};
-
-/// The most tags of a repository.
-const TAGS_MAX: usize = 50;
 
 /// Checks that the caller may run an operation, by its own policies and those of the repositories.
 pub(crate) fn authorize<'a>(
@@ -30,7 +23,7 @@ pub(crate) fn authorize<'a>(
     Box::pin(async move {
         let arns = crate::resources(cx.scope(), operation.name, &members.named);
         if cx.caller.is_root() || arns.is_empty() {
-            return cx.check_operation("ecr", operation, members, &arns);
+            return cx.check_operation("ecr", operation, &arns);
         }
         let action = format!("ecr:{}", operation.name);
         for arn in &arns {
@@ -41,7 +34,6 @@ pub(crate) fn authorize<'a>(
                 policy: policy.as_ref(),
                 ..Question::new(&action, arn)
             })?;
-            cx.check_tag_on_create(&action, arn, members)?;
         }
         Ok(())
     })
@@ -54,21 +46,8 @@ fn parse_policy(text: &str) -> Result<Policy, Error> {
     })
 }
 
-/// Adds tags to others.
-pub(crate) fn tags_of(tags: &mut BTreeMap<String, String>, added: Vec<Tag>) -> Result<(), Error> {
-    for tag in added {
-        tags.insert(tag.key.unwrap_or_default(), tag.value.unwrap_or_default());
-    }
-    if tags.len() > TAGS_MAX {
-        let text = format!("A repository has at most {TAGS_MAX} tags.");
-        return Err(Error::new(codes::TOO_MANY_TAGS, text));
-    }
-    Ok(())
-}
-
 /// Returns the text of a JSON object.
-fn object(text: Option<String>, member: &str) -> Result<String, Error> {
-    let text = text.unwrap_or_default();
+fn object(text: String, member: &str) -> Result<String, Error> {
     match hearth_core::json::from_str::<Value>(&text) {
         Ok(Value::Object(_)) => Ok(text),
         _ => {
@@ -110,7 +89,7 @@ pub(crate) async fn set_policy(
     cx: &Context,
     input: SetRepositoryPolicyRequest,
 ) -> Result<SetRepositoryPolicyResponse, Error> {
-    let name = input.repository_name.unwrap_or_default();
+    let name = input.repository_name;
     let text = object(input.policy_text, "PolicyText")?;
     parse_policy(&text)?;
     change(cx, &name, |found| {
@@ -129,7 +108,7 @@ pub(crate) async fn get_policy(
     cx: &Context,
     input: GetRepositoryPolicyRequest,
 ) -> Result<GetRepositoryPolicyResponse, Error> {
-    let name = input.repository_name.unwrap_or_default();
+    let name = input.repository_name;
     Ok(GetRepositoryPolicyResponse {
         policy_text: document(cx, &name, |kept| kept.policy, POLICY).await?,
         registry_id: Some(cx.account().to_string()),
@@ -141,7 +120,7 @@ pub(crate) async fn delete_policy(
     cx: &Context,
     input: DeleteRepositoryPolicyRequest,
 ) -> Result<DeleteRepositoryPolicyResponse, Error> {
-    let name = input.repository_name.unwrap_or_default();
+    let name = input.repository_name;
     let taken = change(cx, &name, |found| Ok(found.value.policy.take())).await?;
     Ok(DeleteRepositoryPolicyResponse {
         policy_text: Some(taken.ok_or_else(|| no_document(cx, &name, POLICY))?),
@@ -154,7 +133,7 @@ pub(crate) async fn put_lifecycle(
     cx: &Context,
     input: PutLifecyclePolicyRequest,
 ) -> Result<PutLifecyclePolicyResponse, Error> {
-    let name = input.repository_name.unwrap_or_default();
+    let name = input.repository_name;
     let text = object(input.lifecycle_policy_text, "LifecyclePolicyText")?;
     change(cx, &name, |found| {
         found.value.lifecycle = Some(text.clone());
@@ -172,7 +151,7 @@ pub(crate) async fn get_lifecycle(
     cx: &Context,
     input: GetLifecyclePolicyRequest,
 ) -> Result<GetLifecyclePolicyResponse, Error> {
-    let name = input.repository_name.unwrap_or_default();
+    let name = input.repository_name;
     Ok(GetLifecyclePolicyResponse {
         lifecycle_policy_text: document(cx, &name, |kept| kept.lifecycle, LIFECYCLE).await?,
         registry_id: Some(cx.account().to_string()),
@@ -185,62 +164,12 @@ pub(crate) async fn delete_lifecycle(
     cx: &Context,
     input: DeleteLifecyclePolicyRequest,
 ) -> Result<DeleteLifecyclePolicyResponse, Error> {
-    let name = input.repository_name.unwrap_or_default();
+    let name = input.repository_name;
     let taken = change(cx, &name, |found| Ok(found.value.lifecycle.take())).await?;
     Ok(DeleteLifecyclePolicyResponse {
         lifecycle_policy_text: Some(taken.ok_or_else(|| no_document(cx, &name, LIFECYCLE))?),
         registry_id: Some(cx.account().to_string()),
         repository_name: Some(name),
         last_evaluated_at: None,
-    })
-}
-
-/// Returns the name in a repository's ARN.
-fn named(cx: &Context, arn: Option<String>) -> Result<String, Error> {
-    let arn = arn.unwrap_or_default();
-    let name = arn.strip_prefix(&cx.arn("ecr", "repository/"));
-    name.map(str::to_owned).ok_or_else(|| {
-        let text = "Invalid parameter at 'resourceArn' failed to satisfy constraint: 'Invalid ARN'";
-        Error::new(codes::INVALID_PARAMETER, text)
-    })
-}
-
-pub(crate) async fn tag(
-    cx: &Context,
-    input: TagResourceRequest,
-) -> Result<TagResourceResponse, Error> {
-    let name = named(cx, input.resource_arn)?;
-    let tags = input.tags.unwrap_or_default();
-    change(cx, &name, |found| tags_of(&mut found.tags, tags.clone())).await?;
-    Ok(TagResourceResponse::default())
-}
-
-pub(crate) async fn untag(
-    cx: &Context,
-    input: UntagResourceRequest,
-) -> Result<UntagResourceResponse, Error> {
-    let name = named(cx, input.resource_arn)?;
-    let keys = input.tag_keys.unwrap_or_default();
-    change(cx, &name, |found| {
-        found.tags.retain(|key, _| !keys.contains(key));
-        Ok(())
-    })
-    .await?;
-    Ok(UntagResourceResponse::default())
-}
-
-pub(crate) async fn list_tags(
-    cx: &Context,
-    input: ListTagsForResourceRequest,
-) -> Result<ListTagsForResourceResponse, Error> {
-    let name = named(cx, input.resource_arn)?;
-    let found = cx.get::<Kept>(&name).await?;
-    let tags = found.ok_or_else(|| not_found(cx, &name))?.tags.into_iter();
-    let tags = tags.map(|(key, value)| Tag {
-        key: Some(key),
-        value: Some(value),
-    });
-    Ok(ListTagsForResourceResponse {
-        tags: Some(tags.collect()),
     })
 }

@@ -1,9 +1,9 @@
 //! Repositories: their document, their making and their end.
 
-use std::collections::BTreeMap;
-
 use hearth_core::store::Stored;
-use hearth_kit::{Context, Error, Found, New, page, timestamp};
+use hearth_kit::{
+    Context, Error, Found, New, TagError, TagRequest, TagRules, Tags, page, timestamp,
+};
 use serde::{Deserialize, Serialize};
 
 use crate::arn;
@@ -15,7 +15,6 @@ use crate::model::{
     PutImageScanningConfigurationResponse, PutImageTagMutabilityRequest,
     PutImageTagMutabilityResponse, Repository, codes,
 };
-use crate::policies::tags_of;
 
 /// The most repositories of an account. This is AWS's default quota.
 const REPOSITORIES_MAX: u32 = 10_000;
@@ -61,7 +60,7 @@ fn show(cx: &Context, found: &Found<Kept>) -> Repository {
             scan_on_push: Some(kept.scan_on_push),
         }),
         encryption_configuration: Some(EncryptionConfiguration {
-            encryption_type: Some(kept.encryption.clone()),
+            encryption_type: kept.encryption.clone(),
             kms_key: kept.kms_key.clone(),
         }),
         ..Repository::default()
@@ -72,8 +71,11 @@ pub(crate) async fn create(
     cx: &Context,
     input: CreateRepositoryRequest,
 ) -> Result<CreateRepositoryResponse, Error> {
-    let name = input.repository_name.unwrap_or_default();
-    let encryption = input.encryption_configuration.unwrap_or_default();
+    let name = input.repository_name;
+    let (encryption, kms_key) = match input.encryption_configuration {
+        Some(given) => (given.encryption_type, given.kms_key),
+        None => ("AES256".to_owned(), None),
+    };
     let kept = Kept {
         created_ms: cx.platform.unix_ms(),
         mutability: input
@@ -83,15 +85,12 @@ pub(crate) async fn create(
             .image_scanning_configuration
             .and_then(|scanning| scanning.scan_on_push)
             .unwrap_or_default(),
-        encryption: encryption
-            .encryption_type
-            .unwrap_or_else(|| "AES256".to_owned()),
-        kms_key: encryption.kms_key,
+        encryption,
+        kms_key,
         policy: None,
         lifecycle: None,
     };
-    let mut tags = BTreeMap::new();
-    tags_of(&mut tags, input.tags.unwrap_or_default())?;
+    let tags = TAGS.create(input.tags)?;
     let mut plan = cx.plan();
     let too_many = "The repository limit of the account is reached.";
     let too_many = Error::new(codes::LIMIT_EXCEEDED, too_many);
@@ -157,7 +156,7 @@ pub(crate) async fn delete(
     cx: &Context,
     input: DeleteRepositoryRequest,
 ) -> Result<DeleteRepositoryResponse, Error> {
-    let name = input.repository_name.unwrap_or_default();
+    let name = input.repository_name;
     for mut plan in cx.attempts() {
         let found = cx.get::<Kept>(&name).await?;
         let found = found.ok_or_else(|| not_found(cx, &name))?;
@@ -185,8 +184,8 @@ pub(crate) async fn put_scanning(
     cx: &Context,
     input: PutImageScanningConfigurationRequest,
 ) -> Result<PutImageScanningConfigurationResponse, Error> {
-    let name = input.repository_name.unwrap_or_default();
-    let scanning = input.image_scanning_configuration.unwrap_or_default();
+    let name = input.repository_name;
+    let scanning = input.image_scanning_configuration;
     let scan_on_push = scanning.scan_on_push.unwrap_or_default();
     change(cx, &name, |found| {
         found.value.scan_on_push = scan_on_push;
@@ -206,8 +205,8 @@ pub(crate) async fn put_mutability(
     cx: &Context,
     input: PutImageTagMutabilityRequest,
 ) -> Result<PutImageTagMutabilityResponse, Error> {
-    let name = input.repository_name.unwrap_or_default();
-    let mutability = input.image_tag_mutability.unwrap_or_default();
+    let name = input.repository_name;
+    let mutability = input.image_tag_mutability;
     change(cx, &name, |found| {
         found.value.mutability.clone_from(&mutability);
         Ok(())
@@ -219,4 +218,20 @@ pub(crate) async fn put_mutability(
         image_tag_mutability: Some(mutability),
         ..PutImageTagMutabilityResponse::default()
     })
+}
+
+pub(crate) const TAGS: TagRules = TagRules::new(|error| match error {
+    TagError::TooMany => Error::new(codes::TOO_MANY_TAGS, "A repository has at most 50 tags."),
+    _ => Error::new(codes::INVALID_TAG_PARAMETER, error.to_string()),
+});
+
+/// Changes or lists the tags of a repository.
+pub(crate) async fn tags(cx: &Context, request: TagRequest) -> Result<Tags, Error> {
+    let Some(name) = request.resource.strip_prefix(&cx.arn("ecr", "repository/")) else {
+        let text = "Invalid parameter at 'resourceArn' failed to satisfy constraint: 'Invalid ARN'";
+        return Err(Error::new(codes::INVALID_PARAMETER, text));
+    };
+    cx.apply_tags::<Kept>(name, &request)
+        .await?
+        .ok_or_else(|| not_found(cx, name))
 }

@@ -46,8 +46,7 @@ pub(crate) fn authorize<'a>(
             "PutRule" => pattern_keys(members.named.get("EventPattern").and_then(Value::as_str)),
             _ => Facts::default(),
         };
-        check(cx, &bus, &action, &resource, &facts.context())?;
-        cx.check_tag_on_create(&action, &resource, members)
+        check(cx, &bus, &action, &resource, &facts.context())
     })
 }
 

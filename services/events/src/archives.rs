@@ -82,8 +82,8 @@ pub(crate) async fn create_archive(
     cx: &Context,
     input: CreateArchiveRequest,
 ) -> Result<CreateArchiveResponse, Error> {
-    let name = input.archive_name.unwrap_or_default();
-    let bus = BusName::of(cx, input.event_source_arn.as_deref());
+    let name = input.archive_name;
+    let bus = BusName::named(cx, &input.event_source_arn);
     if bus.account != *cx.account() {
         return Err(validation("An archive is for a bus of the same account."));
     }
@@ -129,7 +129,7 @@ pub(crate) async fn update_archive(
     cx: &Context,
     input: UpdateArchiveRequest,
 ) -> Result<UpdateArchiveResponse, Error> {
-    let name = input.archive_name.unwrap_or_default();
+    let name = input.archive_name;
     if let Some(pattern) = &input.event_pattern {
         Pattern::read(pattern).map_err(invalid_pattern)?;
     }
@@ -168,7 +168,7 @@ pub(crate) async fn describe_archive(
     cx: &Context,
     input: DescribeArchiveRequest,
 ) -> Result<DescribeArchiveResponse, Error> {
-    let name = input.archive_name.unwrap_or_default();
+    let name = input.archive_name;
     let found = cx.get::<Archive>(&name).await?;
     let archive = found.ok_or_else(|| missing(&name))?.value;
     let (event_count, size_bytes) = count(cx, &archive).await?;
@@ -193,7 +193,7 @@ pub(crate) async fn list_archives(
     input: ListArchivesRequest,
 ) -> Result<ListArchivesResponse, Error> {
     let source = input.event_source_arn.as_deref();
-    let source = source.map(|arn| BusName::of(cx, Some(arn)));
+    let source = source.map(|arn| BusName::named(cx, arn));
     if let Some(bus) = &source {
         buses::find(cx, bus).await?;
     }
@@ -232,7 +232,7 @@ pub(crate) async fn delete_archive(
     cx: &Context,
     input: DeleteArchiveRequest,
 ) -> Result<DeleteArchiveResponse, Error> {
-    let name = input.archive_name.unwrap_or_default();
+    let name = input.archive_name;
     for mut plan in cx.attempts() {
         let found = cx.get::<Archive>(&name).await?;
         let found = found.ok_or_else(|| missing(&name))?;

@@ -1,7 +1,9 @@
 //! Buses and their resource policies.
 
 use hearth_core::policy::Policy;
-use hearth_kit::{Context, Error, Found, New, timestamp, too_many_writers};
+use hearth_kit::{
+    Context, Error, Found, New, TagError, TagRequest, TagRules, Tags, timestamp, too_many_writers,
+};
 use serde_json::{Value, json};
 
 use crate::documents::{Bus, Rule};
@@ -11,8 +13,8 @@ use crate::model::{
     PutPermissionRequest, RemovePermissionRequest, UpdateEventBusRequest, UpdateEventBusResponse,
     codes,
 };
-use crate::names::{BusName, DEFAULT, bus_arn};
-use crate::{after, limit, not_found, tags, taken, validation};
+use crate::names::{BusName, DEFAULT, Named, bus_arn, document};
+use crate::{after, limit, not_found, rules, taken, validation};
 
 /// Buses of an account: "Event buses: 100", which AWS raises on request.
 const BUSES_MAX: u32 = 1_000;
@@ -65,7 +67,7 @@ pub(crate) async fn create_event_bus(
     cx: &Context,
     input: CreateEventBusRequest,
 ) -> Result<CreateEventBusResponse, Error> {
-    let name = input.name.unwrap_or_default();
+    let name = input.name;
     if input.event_source_name.is_some() {
         return Err(validation("Hearth has no event sources of partners."));
     }
@@ -86,10 +88,7 @@ pub(crate) async fn create_event_bus(
         created_ms: now,
         modified_ms: now,
     };
-    let tags = tags::read(
-        &Default::default(),
-        input.tags.as_deref().unwrap_or_default(),
-    )?;
+    let tags = TAGS.create(input.tags)?;
     let mut plan = cx.plan();
     let full = "The requested resource exceeds the maximum number allowed.";
     plan.fewer::<Bus>("", BUSES_MAX, Error::new(codes::LIMIT_EXCEEDED, full));
@@ -141,7 +140,7 @@ pub(crate) async fn delete_event_bus(
     cx: &Context,
     input: DeleteEventBusRequest,
 ) -> Result<(), Error> {
-    let bus = BusName::of(cx, input.name.as_deref());
+    let bus = BusName::named(cx, &input.name);
     if bus.name == DEFAULT {
         return Err(validation("Cannot delete event bus default."));
     }
@@ -242,9 +241,7 @@ fn statement(input: &PutPermissionRequest, bus_arn: &str) -> Result<Value, Error
         "Resource": bus_arn,
     });
     if let Some(condition) = &input.condition {
-        let text = |value: &Option<String>| value.clone().unwrap_or_default();
-        statement["Condition"] =
-            json!({text(&condition.type_): {text(&condition.key): text(&condition.value)}});
+        statement["Condition"] = json!({&condition.type_: {&condition.key: &condition.value}});
     }
     Ok(statement)
 }
@@ -321,4 +318,34 @@ pub(crate) async fn remove_permission(
         Ok(())
     })
     .await
+}
+
+pub(crate) const TAGS: TagRules = TagRules::new(|error| match error {
+    TagError::TooMany => {
+        let text = "The requested resource exceeds the maximum number of tags.";
+        Error::new(codes::LIMIT_EXCEEDED, text)
+    }
+    _ => validation(error.to_string()),
+});
+
+/// Changes or lists the tags of a bus or a rule.
+pub(crate) async fn tags(cx: &Context, request: TagRequest) -> Result<Tags, Error> {
+    match Named::of_arn(&request.resource) {
+        Some(Named::Bus(bus)) if request.change.is_some() => {
+            change(cx, &bus, |found| request.apply(&mut found.tags)).await?;
+            Ok(Tags::new())
+        }
+        Some(Named::Bus(bus)) => {
+            let found = find(&bus.home(cx), &bus).await?;
+            Ok(found.map(|found| found.tags).unwrap_or_default())
+        }
+        Some(Named::Rule(bus, rule)) if request.change.is_some() => {
+            let (home, name) = (bus.home(cx), document(&bus.name, &rule));
+            home.apply_tags::<Rule>(&name, &request)
+                .await?
+                .ok_or_else(|| rules::missing(&bus.name, &rule))
+        }
+        Some(Named::Rule(bus, rule)) => Ok(rules::find(&bus.home(cx), &bus, &rule).await?.tags),
+        None => Err(validation("Parameter ResourceARN is not valid.")),
+    }
 }

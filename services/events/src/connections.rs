@@ -187,10 +187,7 @@ pub(crate) async fn create(
     input: CreateConnectionRequest,
     parameters: Value,
 ) -> Result<CreateConnectionResponse, Error> {
-    let (name, kind) = (
-        input.name.unwrap_or_default(),
-        input.authorization_type.unwrap_or_default(),
-    );
+    let (name, kind) = (input.name, input.authorization_type);
     check(&kind, &parameters)?;
     if cx.get::<Connection>(&name).await?.is_some() {
         return Err(taken(format!("Connection {name} already exists.")));
@@ -307,7 +304,7 @@ pub(crate) async fn update(
     input: UpdateConnectionRequest,
     parameters: Value,
 ) -> Result<UpdateConnectionResponse, Error> {
-    let name = input.name.clone().unwrap_or_default();
+    let name = input.name.clone();
     let now = cx.platform.unix_ms();
     for mut plan in cx.attempts() {
         let found = cx.get::<Connection>(&name).await?;
@@ -353,7 +350,7 @@ pub(crate) async fn describe_connection(
     cx: &Context,
     input: DescribeConnectionRequest,
 ) -> Result<DescribeConnectionResponse, Error> {
-    let name = input.name.unwrap_or_default();
+    let name = input.name;
     let found = cx.get::<Connection>(&name).await?;
     let found = found.ok_or_else(|| missing("describe", &name))?;
     let connection_arn = Some(arn(cx, &found));
@@ -443,7 +440,7 @@ pub(crate) async fn delete_connection(
     cx: &Context,
     input: DeleteConnectionRequest,
 ) -> Result<DeleteConnectionResponse, Error> {
-    let name = input.name.unwrap_or_default();
+    let name = input.name;
     for mut plan in cx.attempts() {
         let found = cx.get::<Connection>(&name).await?;
         let found = found.ok_or_else(|| missing("delete", &name))?;
@@ -467,7 +464,7 @@ pub(crate) async fn deauthorize_connection(
     cx: &Context,
     input: DeauthorizeConnectionRequest,
 ) -> Result<DeauthorizeConnectionResponse, Error> {
-    let name = input.name.unwrap_or_default();
+    let name = input.name;
     let changed = cx.update(&name, |found: &mut Found<Connection>| {
         found.value.state = "DEAUTHORIZED".to_owned();
         found.value.authorized_ms = None;

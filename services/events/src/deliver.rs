@@ -73,7 +73,7 @@ pub(crate) async fn bring(
     way: &Way,
 ) -> Result<(), Error> {
     let is_slow = kind(&target).0 == "events";
-    let to = format!("{rule}/{}", target.id.as_deref().unwrap_or_default());
+    let to = format!("{rule}/{}", target.id.as_str());
     let owed = Owed::Event {
         rule: rule.to_owned(),
         event: event.to_owned(),
@@ -127,7 +127,7 @@ fn failed(reason: String) -> Outcome {
 
 /// Returns the service of a target's ARN, and the kind of the resource.
 fn kind(target: &Target) -> (&str, &str) {
-    let arn = Arn::parts(target.arn.as_deref().unwrap_or_default());
+    let arn = Arn::parts(&target.arn);
     (arn.service, arn.typed().0)
 }
 
@@ -220,11 +220,7 @@ impl Sending<'_> {
             message.attributes.insert(name.to_owned(), value);
         };
         add("RULE_ARN", "String", &self.rule_arn);
-        add(
-            "TARGET_ARN",
-            "String",
-            self.target.arn.as_deref().unwrap_or_default(),
-        );
+        add("TARGET_ARN", "String", &self.target.arn);
         add("ERROR_CODE", "String", code);
         add("ERROR_MESSAGE", "String", &failure.message);
         if let Some(condition) = exhausted {
@@ -253,14 +249,14 @@ impl Sending<'_> {
     }
 
     async fn send(&self) -> Result<(), Failure> {
-        let arn = self.target.arn.as_deref().unwrap_or_default();
+        let arn = self.target.arn.as_str();
         let (target, resource) = (hearth_kit::Target::new(arn), Arn::parts(arn).resource);
         let parameters = self.target.http_parameters.as_ref();
         let mut message = TargetMessage::new(self.input);
         match kind(self.target) {
             ("kinesis" | "firehose", _) => {
                 let parameters = self.target.kinesis_parameters.as_ref();
-                message.key = parameters.and_then(|one| one.partition_key_path.as_deref());
+                message.key = parameters.map(|one| one.partition_key_path.as_str());
                 target.send(&self.as_role()?, message).await
             }
             // `PutTargets` has checked that its caller may write to the group.

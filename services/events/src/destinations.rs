@@ -56,16 +56,16 @@ pub(crate) async fn create_api_destination(
     cx: &Context,
     input: CreateApiDestinationRequest,
 ) -> Result<CreateApiDestinationResponse, Error> {
-    let name = input.name.unwrap_or_default();
-    let connection_arn = input.connection_arn.unwrap_or_default();
+    let name = input.name;
+    let connection_arn = input.connection_arn;
     check(cx, &connection_arn).await?;
     let now = cx.platform.unix_ms();
     let destination = Destination {
         id: cx.uuid(),
         description: input.description,
         connection_arn,
-        endpoint: input.invocation_endpoint.unwrap_or_default(),
-        method: input.http_method.unwrap_or_default(),
+        endpoint: input.invocation_endpoint,
+        method: input.http_method,
         rate: input
             .invocation_rate_limit_per_second
             .unwrap_or(RATE_DEFAULT),
@@ -103,7 +103,7 @@ pub(crate) async fn update_api_destination(
     cx: &Context,
     input: UpdateApiDestinationRequest,
 ) -> Result<UpdateApiDestinationResponse, Error> {
-    let name = input.name.unwrap_or_default();
+    let name = input.name;
     if let Some(arn) = &input.connection_arn {
         check(cx, arn).await?;
     }
@@ -137,7 +137,7 @@ pub(crate) async fn describe_api_destination(
     cx: &Context,
     input: DescribeApiDestinationRequest,
 ) -> Result<DescribeApiDestinationResponse, Error> {
-    let name = input.name.unwrap_or_default();
+    let name = input.name;
     let found = cx.get::<Destination>(&name).await?;
     let one = found.ok_or_else(|| missing("describe", &name))?.value;
     Ok(DescribeApiDestinationResponse {
@@ -195,7 +195,7 @@ pub(crate) async fn delete_api_destination(
     cx: &Context,
     input: DeleteApiDestinationRequest,
 ) -> Result<DeleteApiDestinationResponse, Error> {
-    let name = input.name.unwrap_or_default();
+    let name = input.name;
     for mut plan in cx.attempts() {
         let found = cx.get::<Destination>(&name).await?;
         plan.delete(&found.ok_or_else(|| missing("delete", &name))?);

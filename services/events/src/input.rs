@@ -54,7 +54,7 @@ fn transform(
         // A variable for a missing field is an empty text.
         name => Some(paths::find(event, paths.get(name)?).unwrap_or_else(|| "".into())),
     };
-    fill(transformer.input_template.as_deref()?, find)
+    fill(&transformer.input_template, find)
 }
 
 /// Returns the event as the variable `aws.events.event` has it.
@@ -157,7 +157,7 @@ mod tests {
             let target = Target {
                 input_transformer: Some(InputTransformer {
                     input_paths_map: Some(paths.clone().into()),
-                    input_template: Some(template.to_owned()),
+                    input_template: template.to_owned(),
                 }),
                 ..Target::default()
             };

@@ -3,7 +3,7 @@
 //!
 //! This file is the table of operations. `documents` has the stored types.
 //!
-//! - `buses`, `rules`, `targets` and `tags` have the handlers of the control operations.
+//! - `buses`, `rules` and `targets` have the handlers of the control operations.
 //! - `put` accepts events, `publish` finds the matching rules by the index of `routes`, and
 //!   `deliver` brings an event to a target. `input` and `paths` are the rules for a target's input.
 //! - `schedules` has the rules that fire by the clock.
@@ -32,7 +32,6 @@ mod replays;
 mod routes;
 mod rules;
 mod schedules;
-mod tags;
 mod targets;
 #[cfg(test)]
 mod tests;
@@ -62,6 +61,7 @@ const PAGE: usize = 100;
 /// Returns the service with its operations and their handlers.
 pub fn service() -> Service {
     let service = Service::new(&MODEL, |_, _, _| Vec::new())
+        .tagging_on_create("TagResource", &["CreateEventBus", "PutRule"])
         .on(buses::create_event_bus)
         .on(buses::update_event_bus)
         .on(buses::delete_event_bus)
@@ -79,9 +79,11 @@ pub fn service() -> Service {
         .on(targets::put_targets)
         .on(targets::remove_targets)
         .on(targets::list_targets_by_rule)
-        .on(tags::tag_resource)
-        .on(tags::untag_resource)
-        .on(tags::list_tags_for_resource)
+        .on_tags(
+            &["TagResource", "UntagResource", "ListTagsForResource"],
+            buses::TAGS,
+            |cx, request| Box::pin(buses::tags(cx, request)),
+        )
         .on(put::put_events)
         .on(put::test_event_pattern)
         .authorizing(access::authorize)

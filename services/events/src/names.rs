@@ -21,7 +21,11 @@ impl BusName {
     /// Returns the bus that a request names, by its name or its ARN. Without a name it is the
     /// default bus.
     pub(crate) fn of(cx: &Context, text: Option<&str>) -> Self {
-        let text = text.unwrap_or(DEFAULT);
+        Self::named(cx, text.unwrap_or(DEFAULT))
+    }
+
+    /// Returns the bus with a name or an ARN.
+    pub(crate) fn named(cx: &Context, text: &str) -> Self {
         let own = || Self {
             account: cx.account().clone(),
             name: text.to_owned(),

@@ -113,10 +113,9 @@ impl Published<'_> {
 /// Returns the parameters of a stream with the partition key itself in the place of its path.
 fn partition(target: &Target, event: &Value) -> KinesisParameters {
     let path = target.kinesis_parameters.as_ref();
-    let path = path.and_then(|parameters| parameters.partition_key_path.as_deref());
-    let key = path.and_then(|path| paths::text(event, path));
+    let key = path.and_then(|path| paths::text(event, &path.partition_key_path));
     let id = || event["id"].as_str().map(str::to_owned);
     KinesisParameters {
-        partition_key_path: key.or_else(id),
+        partition_key_path: key.or_else(id).unwrap_or_default(),
     }
 }

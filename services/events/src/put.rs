@@ -30,7 +30,7 @@ pub(crate) async fn put_events(
     cx: &Context,
     input: PutEventsRequest,
 ) -> Result<PutEventsResponse, Error> {
-    let entries = input.entries.unwrap_or_default();
+    let entries = input.entries;
     if entries.iter().map(size).sum::<usize>() > ENTRIES_MAX_BYTES {
         return Err(validation(
             "Total size of the entries in the request is over the limit.",
@@ -127,8 +127,8 @@ pub(crate) async fn test_event_pattern(
     _: &Context,
     input: TestEventPatternRequest,
 ) -> Result<TestEventPatternResponse, Error> {
-    let pattern = Pattern::read(input.event_pattern.as_deref().unwrap_or_default());
-    let event = hearth_core::json::from_str(input.event.as_deref().unwrap_or_default());
+    let pattern = Pattern::read(&input.event_pattern);
+    let event = hearth_core::json::from_str(&input.event);
     let Ok(event @ Value::Object(_)) = event else {
         return Err(validation("Parameter Event is not valid."));
     };

@@ -51,10 +51,9 @@ async fn source(
     input: &StartReplayRequest,
     (from_ms, to_ms): (u64, u64),
 ) -> Result<(String, Archive), Error> {
-    let destination = input.destination.as_ref();
-    let bus = BusName::of(cx, destination.and_then(|one| one.arn.as_deref()));
+    let bus = BusName::named(cx, &input.destination.arn);
     buses::find(cx, &bus).await?;
-    let name = input.event_source_arn.as_deref().unwrap_or_default();
+    let name = input.event_source_arn.as_str();
     let name = name.rsplit('/').next().unwrap_or_default();
     let found = cx.get::<Archive>(name).await?;
     let missing = || wrong("EventSourceArn", &format!("Archive {name} does not exist."));
@@ -76,20 +75,19 @@ pub(crate) async fn start_replay(
     cx: &Context,
     input: StartReplayRequest,
 ) -> Result<StartReplayResponse, Error> {
-    let ms = |time: Option<hearth_aws_protocol::Timestamp>| {
-        let seconds = time.map_or(0, |time| time.0.unix_timestamp());
-        u64::try_from(seconds)
+    let ms = |time: hearth_aws_protocol::Timestamp| {
+        u64::try_from(time.0.unix_timestamp())
             .unwrap_or_default()
             .saturating_mul(1_000)
     };
     let (from_ms, to_ms) = (ms(input.event_start_time), ms(input.event_end_time));
     let (archive, found) = source(cx, &input, (from_ms, to_ms)).await?;
-    let name = input.replay_name.unwrap_or_default();
+    let name = input.replay_name;
     let exists = || taken(format!("Replay {name} already exists."));
     if cx.get::<Replay>(&name).await?.is_some() {
         return Err(exists());
     }
-    let rules = input.destination.and_then(|one| one.filter_arns);
+    let rules = input.destination.filter_arns;
     let replay = Replay {
         archive,
         description: input.description,
@@ -239,7 +237,7 @@ async fn play(
         return Ok(None);
     }
     event.replay_name = Some(name.to_owned());
-    let bus = BusName::of(cx, Some(&replay.bus_arn));
+    let bus = BusName::named(cx, &replay.bus_arn);
     let way = Way {
         rules: replay.rules.clone(),
         ..Way::default()
@@ -294,7 +292,7 @@ pub(crate) async fn cancel_replay(
     cx: &Context,
     input: CancelReplayRequest,
 ) -> Result<CancelReplayResponse, Error> {
-    let name = input.replay_name.unwrap_or_default();
+    let name = input.replay_name;
     let changed = cx.update(&name, |found: &mut Found<Replay>| {
         let replay = &mut found.value;
         if !matches!(&*replay.state, "STARTING" | "RUNNING") {
@@ -330,7 +328,7 @@ pub(crate) async fn describe_replay(
     cx: &Context,
     input: DescribeReplayRequest,
 ) -> Result<DescribeReplayResponse, Error> {
-    let name = input.replay_name.unwrap_or_default();
+    let name = input.replay_name;
     let found = cx.get::<Replay>(&name).await?;
     let replay = found.ok_or_else(|| missing(&name))?.value;
     let shown = show(cx, name.clone(), &replay);
@@ -342,7 +340,7 @@ pub(crate) async fn describe_replay(
         state_reason: None,
         event_source_arn: shown.event_source_arn,
         destination: Some(ReplayDestination {
-            arn: Some(replay.bus_arn),
+            arn: replay.bus_arn,
             filter_arns: Some(replay.rules).filter(|rules| !rules.is_empty()),
         }),
         event_start_time: shown.event_start_time,

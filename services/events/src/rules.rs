@@ -4,6 +4,7 @@ use hearth_core::pattern::Pattern;
 use hearth_core::schedule::Schedule;
 use hearth_kit::{Context, Error, Found, Identity, New, too_many_writers};
 
+use crate::buses::TAGS;
 use crate::documents::Rule;
 use crate::model::{
     DeleteRuleRequest, DescribeRuleRequest, DescribeRuleResponse, DisableRuleRequest,
@@ -11,7 +12,7 @@ use crate::model::{
     ListRulesRequest, ListRulesResponse, PutRuleRequest, PutRuleResponse, Rule as ShownRule, codes,
 };
 use crate::names::{BusName, DEFAULT, document, rule_arn};
-use crate::{after, buses, invalid_pattern, limit, not_found, schedules, tags, validation};
+use crate::{after, buses, invalid_pattern, limit, not_found, schedules, validation};
 
 /// The rules of one bus. AWS has a quota of 300, which it raises on request.
 const RULES_MAX: u32 = 20_000;
@@ -78,7 +79,7 @@ pub(crate) async fn put_rule(
     let bus = BusName::of(cx, input.event_bus_name.as_deref());
     check(&input, &bus.name)?;
     let home = &bus.home(cx);
-    let name = document(&bus.name, input.name.as_deref().unwrap_or_default());
+    let name = document(&bus.name, &input.name);
     let given = |text: &Option<String>| text.clone().filter(|text| !text.is_empty());
     for mut plan in home.attempts() {
         buses::find(home, &bus).await?;
@@ -112,8 +113,7 @@ pub(crate) async fn put_rule(
                 let full = "The requested resource exceeds the maximum number allowed.";
                 let full = Error::new(codes::LIMIT_EXCEEDED, full);
                 plan.fewer::<Rule>(&format!("{}/", bus.name), RULES_MAX, full);
-                let tags = input.tags.as_deref().unwrap_or_default();
-                let tags = tags::read(&Default::default(), tags)?;
+                let tags = TAGS.create(input.tags.clone())?;
                 plan.create(New {
                     name: &name,
                     value: &rule,
@@ -135,12 +135,11 @@ pub(crate) async fn put_rule(
 /// Enables or disables a rule.
 async fn switch(
     cx: &Context,
-    (bus, name): (Option<String>, Option<String>),
+    (bus, rule): (Option<String>, String),
     state: &str,
 ) -> Result<(), Error> {
     let bus = BusName::of(cx, bus.as_deref());
     let home = &bus.home(cx);
-    let rule = name.unwrap_or_default();
     let name = document(&bus.name, &rule);
     let changed = home.update(&name, |found: &mut Found<Rule>| {
         check_manager(cx, &found.value, None)?;
@@ -174,7 +173,7 @@ pub(crate) async fn delete_rule(cx: &Context, input: DeleteRuleRequest) -> Resul
     let bus = BusName::of(cx, input.event_bus_name.as_deref());
     let home = bus.home(cx);
     buses::find(&home, &bus).await?;
-    let name = document(&bus.name, input.name.as_deref().unwrap_or_default());
+    let name = document(&bus.name, &input.name);
     for mut plan in home.attempts() {
         let Some(found) = home.get::<Rule>(&name).await? else {
             return Ok(());
@@ -215,7 +214,7 @@ pub(crate) async fn describe_rule(
 ) -> Result<DescribeRuleResponse, Error> {
     let bus = BusName::of(cx, input.event_bus_name.as_deref());
     let home = bus.home(cx);
-    let found = find(&home, &bus, input.name.as_deref().unwrap_or_default()).await?;
+    let found = find(&home, &bus, &input.name).await?;
     let shown = show(&home, found);
     Ok(DescribeRuleResponse {
         name: shown.name,

@@ -29,8 +29,8 @@ async fn check_group(cx: &Context, bus: &BusName, arn: &str) -> Result<(), Error
 
 /// Checks one target of a request for a rule of a bus.
 async fn check(cx: &Context, bus: &BusName, target: &Target) -> Result<(), Error> {
-    let arn = target.arn.as_deref().unwrap_or_default();
-    let id = target.id.as_deref().unwrap_or_default();
+    let arn = target.arn.as_str();
+    let id = target.id.as_str();
     if Arn::parse(arn).is_none() {
         return Err(validation(format!(
             "Parameter {arn} is not valid. Reason: Provided Arn is not in correct format."
@@ -82,12 +82,11 @@ async fn check(cx: &Context, bus: &BusName, target: &Target) -> Result<(), Error
 /// Changes the targets of a rule.
 async fn change<R>(
     cx: &Context,
-    (bus, rule): (Option<&str>, Option<&str>),
+    (bus, rule): (Option<&str>, &str),
     forces: Option<bool>,
     change: impl Fn(&mut Vec<Target>) -> Result<R, Error>,
 ) -> Result<R, Error> {
     let bus = BusName::of(cx, bus);
-    let rule = rule.unwrap_or_default();
     let home = bus.home(cx);
     let name = document(&bus.name, rule);
     let changed = home.update(&name, |found: &mut Found<Rule>| {
@@ -107,12 +106,12 @@ pub(crate) async fn put_targets(
     cx: &Context,
     input: PutTargetsRequest,
 ) -> Result<PutTargetsResponse, Error> {
-    let added = input.targets.unwrap_or_default();
+    let added = input.targets;
     let bus = BusName::of(cx, input.event_bus_name.as_deref());
     for target in &added {
         check(cx, &bus, target).await?;
     }
-    let place = (input.event_bus_name.as_deref(), input.rule.as_deref());
+    let place = (input.event_bus_name.as_deref(), input.rule.as_str());
     change(cx, place, None, |targets| {
         for target in &added {
             match targets.iter_mut().find(|old| old.id == target.id) {
@@ -137,10 +136,10 @@ pub(crate) async fn remove_targets(
     cx: &Context,
     input: RemoveTargetsRequest,
 ) -> Result<RemoveTargetsResponse, Error> {
-    let ids = input.ids.unwrap_or_default();
-    let place = (input.event_bus_name.as_deref(), input.rule.as_deref());
+    let ids = input.ids;
+    let place = (input.event_bus_name.as_deref(), input.rule.as_str());
     let missing = change(cx, place, input.force, |targets| {
-        let is = |target: &Target, id: &String| target.id.as_ref() == Some(id);
+        let is = |target: &Target, id: &String| target.id == *id;
         let missing = ids
             .iter()
             .filter(|id| !targets.iter().any(|target| is(target, id)));
@@ -168,15 +167,12 @@ pub(crate) async fn list_targets_by_rule(
     input: ListTargetsByRuleRequest,
 ) -> Result<ListTargetsByRuleResponse, Error> {
     let bus = BusName::of(cx, input.event_bus_name.as_deref());
-    let found = rules::find(
-        &bus.home(cx),
-        &bus,
-        input.rule.as_deref().unwrap_or_default(),
-    )
-    .await?;
+    let found = rules::find(&bus.home(cx), &bus, &input.rule).await?;
     let after = after(input.next_token.as_deref())?;
     let mut rest = found.value.targets;
-    let place = rest.iter().position(|target| target.id == after);
+    let place = rest
+        .iter()
+        .position(|target| Some(&target.id) == after.as_ref());
     rest.drain(..place.map_or(0, |place| place + 1));
     let limit = limit(input.limit);
     let more = rest.len() > limit;
@@ -184,7 +180,7 @@ pub(crate) async fn list_targets_by_rule(
     let last = rest
         .last()
         .filter(|_| more)
-        .and_then(|target| target.id.as_deref());
+        .map(|target| target.id.as_str());
     Ok(ListTargetsByRuleResponse {
         next_token: last.map(hearth_kit::page::token),
         targets: Some(rest),

@@ -81,12 +81,10 @@ impl Destination {
         let processing = &self.processing_configuration;
         let processors = processing.processors.iter().flatten();
         let mut processors = processors.filter(|_| processing.enabled == Some(true));
-        let found = processors.find(|one| one.type_.as_deref() == Some(kind))?;
+        let found = processors.find(|one| one.type_ == kind)?;
         let parameters = found.parameters.iter().flatten();
-        let parameters = parameters.filter_map(|one| {
-            let name = one.parameter_name.clone()?;
-            Some((name, one.parameter_value.clone()?))
-        });
+        let parameters =
+            parameters.map(|one| (one.parameter_name.clone(), one.parameter_value.clone()));
         Some(parameters.collect())
     }
 
@@ -132,7 +130,7 @@ pub(crate) fn check(destination: &Map<String, Value>) -> Result<(), Error> {
     }
     let known = ["Lambda", "AppendDelimiterToRecord"];
     let processors = read.processing_configuration.processors.iter().flatten();
-    for kind in processors.filter_map(|one| one.type_.as_deref()) {
+    for kind in processors.map(|one| one.type_.as_str()) {
         if !known.contains(&kind) {
             return lacks(&format!("the processor {kind}"));
         }

@@ -34,6 +34,7 @@ const PRINCIPAL: &str = "firehose.amazonaws.com";
 /// Returns the service with its operations and their handlers.
 pub fn service() -> Service {
     Service::new(&MODEL, resources)
+        .tagging_on_create("TagDeliveryStream", &["CreateDeliveryStream"])
         .tagged(|cx, arn| Box::pin(cx.tags::<documents::Stream>(arn.typed().1)))
         .on_each(&["CreateDeliveryStream"], |cx, _, members| {
             Box::pin(streams::create(cx, members.named))
@@ -46,9 +47,12 @@ pub fn service() -> Service {
         })
         .on(streams::list)
         .on(streams::delete)
-        .on(streams::tag)
-        .on(streams::untag)
-        .on(streams::tags)
+        .on_tags(
+            &["TagDeliveryStream", "UntagDeliveryStream"],
+            streams::TAGS,
+            |cx, request| Box::pin(streams::tags(cx, request)),
+        )
+        .on(streams::list_tags)
         .on(records::put)
         .on(records::put_batch)
         .delivering(deliver::attempt)

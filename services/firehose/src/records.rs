@@ -30,8 +30,8 @@ const CLOCKS: Duration = Duration::from_secs(5);
 const KEPT: Duration = Duration::from_hours(24);
 
 pub(crate) async fn put(cx: &Context, input: PutRecordInput) -> Result<PutRecordOutput, Error> {
-    let record = input.record.unwrap_or_default();
-    let name = input.delivery_stream_name.unwrap_or_default();
+    let record = input.record;
+    let name = input.delivery_stream_name;
     let mut ids = keep(cx, &name, vec![record]).await?;
     Ok(PutRecordOutput {
         record_id: ids.pop(),
@@ -43,8 +43,8 @@ pub(crate) async fn put_batch(
     cx: &Context,
     input: PutRecordBatchInput,
 ) -> Result<PutRecordBatchOutput, Error> {
-    let name = input.delivery_stream_name.unwrap_or_default();
-    let ids = keep(cx, &name, input.records.unwrap_or_default()).await?;
+    let name = input.delivery_stream_name;
+    let ids = keep(cx, &name, input.records).await?;
     let entries = ids.into_iter().map(|id| PutRecordBatchResponseEntry {
         record_id: Some(id),
         ..PutRecordBatchResponseEntry::default()
@@ -93,9 +93,7 @@ fn delivery_id(stream: &Stream, wait: Duration, now_ms: u64) -> String {
 /// Stores records, and asks for their delivery. Returns an id for each.
 async fn keep(cx: &Context, name: &str, records: Vec<Record>) -> Result<Vec<String>, Error> {
     let stream = stream(cx, name).await?.value;
-    let records = records
-        .into_iter()
-        .map(|one| one.data.unwrap_or_default().0);
+    let records = records.into_iter().map(|one| one.data.0);
     let records: Vec<Bytes> = records.collect();
     if records.iter().any(|record| record.len() > RECORD_MAX_BYTES) {
         return Err(invalid("Record size must be at most 1024000 bytes."));

@@ -1,22 +1,21 @@
 //! The handlers of delivery streams.
 
-use std::collections::BTreeMap;
-
-use hearth_kit::{Answer, Context, Error, Found, New, timestamp, too_many_writers};
+use hearth_kit::{
+    Answer, Context, Error, Found, New, TagError, TagRequest, TagRules, Tags, timestamp,
+    too_many_writers,
+};
 use serde_json::{Map, Value, json};
 
 use crate::documents::{Stream, check, with_defaults};
 use crate::model::{
     CreateDeliveryStreamOutput, DeleteDeliveryStreamInput, DeleteDeliveryStreamOutput,
     ListDeliveryStreamsInput, ListDeliveryStreamsOutput, ListTagsForDeliveryStreamInput,
-    ListTagsForDeliveryStreamOutput, Tag, TagDeliveryStreamInput, TagDeliveryStreamOutput,
-    UntagDeliveryStreamInput, UntagDeliveryStreamOutput, UpdateDestinationOutput, codes,
+    ListTagsForDeliveryStreamOutput, Tag, UpdateDestinationOutput, codes,
 };
 use crate::{PRINCIPAL, arn, invalid, not_found};
 
 /// The most delivery streams of an account. This is AWS's highest default quota.
 const STREAMS_MAX: u32 = 5_000;
-const TAGS_MAX: usize = 50;
 /// The id of the only destination of a stream.
 const DESTINATION: &str = "destinationId-000000000001";
 
@@ -73,8 +72,7 @@ pub(crate) async fn create(cx: &Context, members: Map<String, Value>) -> Result<
         destination,
     };
     let asked = members.get("Tags").cloned().unwrap_or_default();
-    let mut tags = BTreeMap::new();
-    add_tags(&mut tags, serde_json::from_value(asked).unwrap_or_default())?;
+    let tags = TAGS.create(serde_json::from_value::<Vec<Tag>>(asked).ok())?;
     let mut plan = cx.plan();
     let too_many = Error::new(
         codes::LIMIT_EXCEEDED,
@@ -170,7 +168,7 @@ pub(crate) async fn delete(
     cx: &Context,
     input: DeleteDeliveryStreamInput,
 ) -> Result<DeleteDeliveryStreamOutput, Error> {
-    let name = input.delivery_stream_name.unwrap_or_default();
+    let name = input.delivery_stream_name;
     for mut plan in cx.attempts() {
         let found = stream(cx, &name).await?;
         plan.delete(&found);
@@ -184,64 +182,17 @@ pub(crate) async fn delete(
     Err(too_many_writers())
 }
 
-fn add_tags(tags: &mut BTreeMap<String, String>, new: Vec<Tag>) -> Result<(), Error> {
-    for tag in new {
-        tags.insert(tag.key.unwrap_or_default(), tag.value.unwrap_or_default());
-    }
-    match tags.len() > TAGS_MAX {
-        true => {
-            let text = format!("A Firehose has at most {TAGS_MAX} tags.");
-            Err(Error::new(codes::LIMIT_EXCEEDED, text))
-        }
-        false => Ok(()),
-    }
-}
-
-/// Changes the tags of a stream.
-async fn retag(
-    cx: &Context,
-    name: Option<String>,
-    mut change: impl FnMut(&mut BTreeMap<String, String>) -> Result<(), Error>,
-) -> Result<(), Error> {
-    let name = name.unwrap_or_default();
-    let changed = cx.update::<Stream, _>(&name, |found| change(&mut found.tags));
-    changed.await?.ok_or_else(|| not_found(cx, &name))
-}
-
-pub(crate) async fn tag(
-    cx: &Context,
-    input: TagDeliveryStreamInput,
-) -> Result<TagDeliveryStreamOutput, Error> {
-    let new = input.tags.unwrap_or_default();
-    let change = |tags: &mut _| add_tags(tags, new.clone());
-    retag(cx, input.delivery_stream_name, change).await?;
-    Ok(TagDeliveryStreamOutput::default())
-}
-
-pub(crate) async fn untag(
-    cx: &Context,
-    input: UntagDeliveryStreamInput,
-) -> Result<UntagDeliveryStreamOutput, Error> {
-    let keys = input.tag_keys.unwrap_or_default();
-    let change = |tags: &mut BTreeMap<String, String>| {
-        tags.retain(|key, _| !keys.contains(key));
-        Ok(())
-    };
-    retag(cx, input.delivery_stream_name, change).await?;
-    Ok(UntagDeliveryStreamOutput::default())
-}
-
-pub(crate) async fn tags(
+pub(crate) async fn list_tags(
     cx: &Context,
     input: ListTagsForDeliveryStreamInput,
 ) -> Result<ListTagsForDeliveryStreamOutput, Error> {
-    let name = input.delivery_stream_name.unwrap_or_default();
+    let name = input.delivery_stream_name;
     let found = stream(cx, &name).await?;
     let after = input.exclusive_start_tag_key.unwrap_or_default();
-    let limit = usize::try_from(input.limit.unwrap_or(50)).unwrap_or(TAGS_MAX);
+    let limit = usize::try_from(input.limit.unwrap_or(50)).unwrap_or(usize::MAX);
     let mut rest = found.tags.into_iter().filter(|(key, _)| *key > after);
     let tags = rest.by_ref().take(limit).map(|(key, value)| Tag {
-        key: Some(key),
+        key,
         value: Some(value),
     });
     let tags = tags.collect();
@@ -249,4 +200,17 @@ pub(crate) async fn tags(
         tags: Some(tags),
         has_more_tags: Some(rest.next().is_some()),
     })
+}
+
+pub(crate) const TAGS: TagRules = TagRules::new(|error| match error {
+    TagError::TooMany => Error::new(codes::LIMIT_EXCEEDED, "A Firehose has at most 50 tags."),
+    _ => Error::new(codes::INVALID_ARGUMENT, error.to_string()),
+});
+
+/// Changes the tags of a stream.
+pub(crate) async fn tags(cx: &Context, request: TagRequest) -> Result<Tags, Error> {
+    let name = &request.resource;
+    cx.apply_tags::<Stream>(name, &request)
+        .await?
+        .ok_or_else(|| not_found(cx, name))
 }

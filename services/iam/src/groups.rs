@@ -19,7 +19,7 @@ pub(super) async fn create(
     input: CreateGroupRequest,
 ) -> Result<CreateGroupResponse, ApiError> {
     let create = IamChange::Create {
-        key: IamKey::Group(input.group_name.unwrap_or_default()),
+        key: IamKey::Group(input.group_name),
         path: input.path.unwrap_or_else(|| "/".to_owned()),
         description: String::new(),
         tags: std::collections::BTreeMap::new(),
@@ -39,7 +39,7 @@ pub(super) async fn get(
     input: GetGroupRequest,
 ) -> Result<GetGroupResponse, ApiError> {
     let asked = page(input.marker, input.max_items)?;
-    let group = read(cx, IamKey::Group(input.group_name.unwrap_or_default())).await?;
+    let group = read(cx, IamKey::Group(input.group_name)).await?;
     let members = users(cx, &group.key().document()).await?;
     let members = members
         .into_iter()
@@ -71,15 +71,15 @@ pub(super) async fn list(
 }
 
 pub(super) async fn delete(cx: &Context, input: DeleteGroupRequest) -> Result<(), ApiError> {
-    let key = IamKey::Group(input.group_name.unwrap_or_default());
+    let key = IamKey::Group(input.group_name);
     delete_entity(cx, key).await?;
     Ok(())
 }
 
 pub(super) async fn join(cx: &Context, input: AddUserToGroupRequest) -> Result<(), ApiError> {
     let join = IamChange::Join {
-        user: input.user_name.unwrap_or_default(),
-        group: input.group_name.unwrap_or_default(),
+        user: input.user_name,
+        group: input.group_name,
     };
     change(cx, join).await?;
     Ok(())
@@ -87,8 +87,8 @@ pub(super) async fn join(cx: &Context, input: AddUserToGroupRequest) -> Result<(
 
 pub(super) async fn leave(cx: &Context, input: RemoveUserFromGroupRequest) -> Result<(), ApiError> {
     let leave = IamChange::Leave {
-        user: input.user_name.unwrap_or_default(),
-        group: input.group_name.unwrap_or_default(),
+        user: input.user_name,
+        group: input.group_name,
     };
     change(cx, leave).await?;
     Ok(())

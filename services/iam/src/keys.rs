@@ -104,9 +104,9 @@ pub(super) async fn list(
 }
 
 pub(super) async fn update(cx: &Context, input: UpdateAccessKeyRequest) -> Result<(), ApiError> {
-    let is_active = match input.status.as_deref() {
-        Some(ACTIVE) => true,
-        Some(INACTIVE) => false,
+    let is_active = match input.status.as_str() {
+        ACTIVE => true,
+        INACTIVE => false,
         _ => {
             let text = "Status must be Active or Inactive";
             return Err(ApiError::new(codes::VALIDATION, text));
@@ -114,7 +114,7 @@ pub(super) async fn update(cx: &Context, input: UpdateAccessKeyRequest) -> Resul
     };
     let update = IamChange::SetKey {
         user: user_name(cx, input.user_name)?,
-        id: input.access_key_id.unwrap_or_default(),
+        id: input.access_key_id,
         is_active,
     };
     change(cx, update).await?;
@@ -124,7 +124,7 @@ pub(super) async fn update(cx: &Context, input: UpdateAccessKeyRequest) -> Resul
 pub(super) async fn delete(cx: &Context, input: DeleteAccessKeyRequest) -> Result<(), ApiError> {
     let delete = IamChange::DeleteKey {
         user: user_name(cx, input.user_name)?,
-        id: input.access_key_id.unwrap_or_default(),
+        id: input.access_key_id,
     };
     change(cx, delete).await?;
     Ok(())

@@ -101,7 +101,7 @@ pub(super) async fn create(
     cx: &Context,
     input: CreateServiceLinkedRoleRequest,
 ) -> Result<CreateServiceLinkedRoleResponse, ApiError> {
-    let service = input.aws_service_name.unwrap_or_default();
+    let service = input.aws_service_name;
     let linked = linked(&service);
     let linked = linked.ok_or_else(|| invalid(format!("{service} has no service-linked role")))?;
     if input.custom_suffix.is_some() && !linked.takes_suffix {
@@ -139,7 +139,7 @@ pub(super) async fn delete(
     cx: &Context,
     input: DeleteServiceLinkedRoleRequest,
 ) -> Result<DeleteServiceLinkedRoleResponse, ApiError> {
-    let name = input.role_name.unwrap_or_default();
+    let name = input.role_name;
     let key = IamKey::Role(name.clone());
     let role = read(cx, key.clone()).await?;
     let check = |role: &IamEntity| match is_linked(role) {
@@ -158,7 +158,7 @@ pub(super) async fn deletion_status(
     _: &Context,
     input: GetServiceLinkedRoleDeletionStatusRequest,
 ) -> Result<GetServiceLinkedRoleDeletionStatusResponse, ApiError> {
-    let task = input.deletion_task_id.unwrap_or_default();
+    let task = input.deletion_task_id;
     if !task.starts_with("task/aws-service-role/") {
         return Err(no_such_entity(format!(
             "Deletion task {task} is not found."
@@ -204,7 +204,7 @@ mod tests {
         let cx = Memory::new(7).context(&"123456789012".parse().unwrap());
         let create = |service: &str, suffix: Option<&str>| {
             let input = CreateServiceLinkedRoleRequest {
-                aws_service_name: Some(service.to_owned()),
+                aws_service_name: service.to_owned(),
                 custom_suffix: suffix.map(str::to_owned),
                 description: None,
             };
@@ -241,7 +241,7 @@ mod tests {
         let refused = run(super::super::entities::delete(&cx, role)).unwrap_err();
         assert_eq!(refused.code(), codes::UNMODIFIABLE_ENTITY);
         let input = DeleteServiceLinkedRoleRequest {
-            role_name: Some(name.to_owned()),
+            role_name: name.to_owned(),
         };
         let task = run(super::delete(&cx, input)).unwrap().deletion_task_id;
         assert!(

@@ -79,10 +79,10 @@ pub(super) async fn create(
     cx: &Context,
     input: CreatePolicyRequest,
 ) -> Result<CreatePolicyResponse, ApiError> {
-    let document = input.policy_document.unwrap_or_default();
+    let document = input.policy_document;
     check_document(&document)?;
     let create = IamChange::Create {
-        key: IamKey::Policy(input.policy_name.unwrap_or_default()),
+        key: IamKey::Policy(input.policy_name),
         path: input.path.unwrap_or_else(|| "/".to_owned()),
         description: input.description.unwrap_or_default(),
         tags: from_model(input.tags)?,
@@ -101,7 +101,7 @@ pub(super) async fn get(
     cx: &Context,
     input: GetPolicyRequest,
 ) -> Result<GetPolicyResponse, ApiError> {
-    let arn = input.policy_arn.unwrap_or_default();
+    let arn = input.policy_arn;
     let (policy, used) = find(cx, &arn).await?;
     Ok(GetPolicyResponse {
         policy: Some(Policy {
@@ -183,7 +183,7 @@ pub(super) async fn list(
 }
 
 pub(super) async fn delete(cx: &Context, input: DeletePolicyRequest) -> Result<(), ApiError> {
-    let arn = input.policy_arn.unwrap_or_default();
+    let arn = input.policy_arn;
     let key = own_key(cx, &arn)?;
     find(cx, &arn).await?;
     delete_entity(cx, key).await?;
@@ -191,8 +191,7 @@ pub(super) async fn delete(cx: &Context, input: DeletePolicyRequest) -> Result<(
 }
 
 /// Returns the number in `v7`. The model also accepts a suffix, which no version has.
-fn number(version: Option<String>, arn: &str) -> Result<u32, ApiError> {
-    let version = version.unwrap_or_default();
+fn number(version: String, arn: &str) -> Result<u32, ApiError> {
     let number = version.strip_prefix('v').and_then(|n| n.parse().ok());
     number.ok_or_else(|| no_version(arn, &version))
 }
@@ -207,9 +206,9 @@ pub(super) async fn create_version(
     cx: &Context,
     input: CreatePolicyVersionRequest,
 ) -> Result<CreatePolicyVersionResponse, ApiError> {
-    let document = input.policy_document.unwrap_or_default();
+    let document = input.policy_document;
     check_document(&document)?;
-    let arn = input.policy_arn.unwrap_or_default();
+    let arn = input.policy_arn;
     find(cx, &arn).await?;
     let create = IamChange::CreateVersion {
         name: own_key(cx, &arn)?.name().to_owned(),
@@ -230,7 +229,7 @@ pub(super) async fn get_version(
     cx: &Context,
     input: GetPolicyVersionRequest,
 ) -> Result<GetPolicyVersionResponse, ApiError> {
-    let arn = input.policy_arn.unwrap_or_default();
+    let arn = input.policy_arn;
     let version = number(input.version_id, &arn)?;
     let (policy, _) = find(cx, &arn).await?;
     let shown = show::version(&policy, version, true);
@@ -246,7 +245,7 @@ pub(super) async fn list_versions(
     input: ListPolicyVersionsRequest,
 ) -> Result<ListPolicyVersionsResponse, ApiError> {
     let asked = page(input.marker, input.max_items)?;
-    let (policy, _) = find(cx, &input.policy_arn.unwrap_or_default()).await?;
+    let (policy, _) = find(cx, &input.policy_arn).await?;
     let IamKind::Policy { versions, .. } = &policy.kind else {
         return Err(unexpected());
     };
@@ -266,7 +265,7 @@ pub(super) async fn set_default(
     cx: &Context,
     input: SetDefaultPolicyVersionRequest,
 ) -> Result<(), ApiError> {
-    let arn = input.policy_arn.unwrap_or_default();
+    let arn = input.policy_arn;
     let version = number(input.version_id, &arn)?;
     find(cx, &arn).await?;
     let name = own_key(cx, &arn)?.name().to_owned();
@@ -278,7 +277,7 @@ pub(super) async fn delete_version(
     cx: &Context,
     input: DeletePolicyVersionRequest,
 ) -> Result<(), ApiError> {
-    let arn = input.policy_arn.unwrap_or_default();
+    let arn = input.policy_arn;
     let version = number(input.version_id, &arn)?;
     find(cx, &arn).await?;
     let name = own_key(cx, &arn)?.name().to_owned();
@@ -290,7 +289,7 @@ pub(super) async fn entities(
     cx: &Context,
     input: ListEntitiesForPolicyRequest,
 ) -> Result<ListEntitiesForPolicyResponse, ApiError> {
-    let arn = input.policy_arn.unwrap_or_default();
+    let arn = input.policy_arn;
     find(cx, &arn).await?;
     let asked = page(input.marker, input.max_items)?;
     let wanted = input.entity_filter.unwrap_or_default();

@@ -26,12 +26,12 @@ pub(super) async fn create(
     cx: &Context,
     input: CreateRoleRequest,
 ) -> Result<CreateRoleResponse, ApiError> {
-    let trust = input.assume_role_policy_document.unwrap_or_default();
+    let trust = input.assume_role_policy_document;
     Policy::of_new_trust(&trust).map_err(query_error)?;
     let path = input.path.unwrap_or_else(|| "/".to_owned());
     linked::check_path(&path)?;
     let create = IamChange::Create {
-        key: IamKey::Role(input.role_name.unwrap_or_default()),
+        key: IamKey::Role(input.role_name),
         path,
         description: input.description.unwrap_or_default(),
         tags: from_model(input.tags)?,
@@ -52,7 +52,7 @@ pub(super) async fn create(
 }
 
 pub(super) async fn get(cx: &Context, input: GetRoleRequest) -> Result<GetRoleResponse, ApiError> {
-    let key = IamKey::Role(input.role_name.unwrap_or_default());
+    let key = IamKey::Role(input.role_name);
     let role = read(cx, key).await?;
     Ok(GetRoleResponse {
         role: Some(Role {
@@ -88,7 +88,7 @@ pub(super) async fn update(
     input: UpdateRoleRequest,
 ) -> Result<UpdateRoleResponse, ApiError> {
     let update = IamChange::UpdateRole {
-        name: input.role_name.unwrap_or_default(),
+        name: input.role_name,
         description: input.description,
         max_session_s: input.max_session_duration.map(unsigned),
     };
@@ -101,8 +101,8 @@ pub(super) async fn update_description(
     input: UpdateRoleDescriptionRequest,
 ) -> Result<UpdateRoleDescriptionResponse, ApiError> {
     let update = IamChange::UpdateRole {
-        name: input.role_name.unwrap_or_default(),
-        description: input.description,
+        name: input.role_name,
+        description: Some(input.description),
         max_session_s: None,
     };
     let role = change(cx, update).await?;
@@ -115,15 +115,15 @@ pub(super) async fn update_trust(
     cx: &Context,
     input: UpdateAssumeRolePolicyRequest,
 ) -> Result<(), ApiError> {
-    let document = input.policy_document.unwrap_or_default();
+    let document = input.policy_document;
     Policy::of_new_trust(&document).map_err(query_error)?;
-    let name = input.role_name.unwrap_or_default();
+    let name = input.role_name;
     change(cx, IamChange::SetTrust { name, document }).await?;
     Ok(())
 }
 
 pub(super) async fn delete(cx: &Context, input: DeleteRoleRequest) -> Result<(), ApiError> {
-    let key = IamKey::Role(input.role_name.unwrap_or_default());
+    let key = IamKey::Role(input.role_name);
     delete_entity(cx, key).await?;
     Ok(())
 }
@@ -134,7 +134,7 @@ pub(super) async fn instance_profiles(
     cx: &Context,
     input: ListInstanceProfilesForRoleRequest,
 ) -> Result<ListInstanceProfilesForRoleResponse, ApiError> {
-    let key = IamKey::Role(input.role_name.unwrap_or_default());
+    let key = IamKey::Role(input.role_name);
     read(cx, key).await?;
     Ok(ListInstanceProfilesForRoleResponse {
         instance_profiles: Some(Vec::new()),

@@ -29,8 +29,8 @@ pub(super) fn time(at: UnixMs) -> Option<Timestamp> {
 /// Returns the tags, or `None` for an empty list, as AWS does.
 pub(super) fn tags(tags: &BTreeMap<String, String>) -> Option<Vec<Tag>> {
     let tag = |(key, value): (&String, &String)| Tag {
-        key: Some(key.clone()),
-        value: Some(value.clone()),
+        key: key.clone(),
+        value: value.clone(),
     };
     let all: Vec<Tag> = tags.iter().map(tag).collect();
     (!all.is_empty()).then_some(all)

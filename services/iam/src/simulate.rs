@@ -74,11 +74,11 @@ impl Simulation {
     /// Adds the policies of a request. A boundary replaces the principal's own.
     fn add_policies(
         &mut self,
-        identity: Option<Vec<String>>,
+        identity: Vec<String>,
         boundary: Option<Vec<String>>,
         resource: Option<String>,
     ) -> Result<(), ApiError> {
-        let identity = input_policies("PolicyInputList", identity.unwrap_or_default())?;
+        let identity = input_policies("PolicyInputList", identity)?;
         self.identity.extend(identity);
         if let Some(texts) = boundary.filter(|texts| !texts.is_empty()) {
             self.boundary = Some(input_policies("PermissionsBoundaryPolicyInputList", texts)?);
@@ -256,12 +256,16 @@ pub(super) async fn principal_policy(
     cx: &Context,
     input: SimulatePrincipalPolicyRequest,
 ) -> Result<SimulatePolicyResponse, ApiError> {
-    let mut simulation = of_principal(cx, &input.policy_source_arn.unwrap_or_default())?;
+    let mut simulation = of_principal(cx, &input.policy_source_arn)?;
     simulation.caller = input.caller_arn.unwrap_or(simulation.caller);
     let boundary = input.permissions_boundary_policy_input_list;
-    simulation.add_policies(input.policy_input_list, boundary, input.resource_policy)?;
+    simulation.add_policies(
+        input.policy_input_list.unwrap_or_default(),
+        boundary,
+        input.resource_policy,
+    )?;
     simulation.run(
-        &input.action_names.unwrap_or_default(),
+        &input.action_names,
         input.resource_arns.unwrap_or_default(),
         &input.context_entries.unwrap_or_default(),
         &page::page(input.marker, input.max_items)?,
@@ -279,7 +283,7 @@ pub(super) async fn custom_policy(
     let boundary = input.permissions_boundary_policy_input_list;
     simulation.add_policies(input.policy_input_list, boundary, input.resource_policy)?;
     simulation.run(
-        &input.action_names.unwrap_or_default(),
+        &input.action_names,
         input.resource_arns.unwrap_or_default(),
         &input.context_entries.unwrap_or_default(),
         &page::page(input.marker, input.max_items)?,

@@ -17,9 +17,7 @@ use super::policies::{find, own_key};
 /// Returns the tags of an input. A key that occurs twice is refused; upper and lower case count as
 /// equal.
 pub(super) fn from_model(tags: Option<Vec<Tag>>) -> Result<BTreeMap<String, String>, ApiError> {
-    let tags = tags.into_iter().flatten();
-    let pairs = tags.map(|tag| (tag.key.unwrap_or_default(), tag.value.unwrap_or_default()));
-    distinct(pairs)
+    distinct(tags.into_iter().flatten().map(Into::into))
 }
 
 fn distinct(

@@ -20,7 +20,7 @@ pub(super) async fn create(
     input: CreateUserRequest,
 ) -> Result<CreateUserResponse, ApiError> {
     let create = IamChange::Create {
-        key: IamKey::User(input.user_name.unwrap_or_default()),
+        key: IamKey::User(input.user_name),
         path: input.path.unwrap_or_else(|| "/".to_owned()),
         description: String::new(),
         tags: from_model(input.tags)?,
@@ -73,7 +73,7 @@ pub(super) async fn list(
 }
 
 pub(super) async fn delete(cx: &Context, input: DeleteUserRequest) -> Result<(), ApiError> {
-    let key = IamKey::User(input.user_name.unwrap_or_default());
+    let key = IamKey::User(input.user_name);
     delete_entity(cx, key).await?;
     Ok(())
 }
@@ -84,7 +84,7 @@ pub(super) async fn groups(
     input: ListGroupsForUserRequest,
 ) -> Result<ListGroupsForUserResponse, ApiError> {
     let asked = page(input.marker, input.max_items)?;
-    let key = IamKey::User(input.user_name.unwrap_or_default());
+    let key = IamKey::User(input.user_name);
     let user = read(cx, key).await?;
     let names = user.groups().map(|name| (name.clone(), name));
     let (names, marker) = asked.cut(names);

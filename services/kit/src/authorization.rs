@@ -1,6 +1,7 @@
 //! The authorization of a service's operations. Clients, gRPC methods and other services all pass
 //! through [`Service::authorize`].
 
+use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::sync::Arc;
 
@@ -10,7 +11,7 @@ use serde_json::{Map, Value};
 
 use crate::conditions::{ConditionKeys, RequestPermissions, Tags, has_tags};
 use crate::principals::passed_roles;
-use crate::{Context, Error, Members, Permissions, Scope, Service};
+use crate::{Context, Error, Judge, Members, Permissions, Question, Scope, Service};
 
 /// The function that names the resources of a request, by ARN. Its arguments are the scope, the
 /// operation and the members of the input. Policies are asked for each of the resources. An empty
@@ -36,6 +37,8 @@ pub(crate) struct AccessRules {
     authorize: Option<Authorize>,
     keys: ConditionKeys,
     tags: Option<ReadTags>,
+    /// The operation that tags, by each operation that needs its permission to create with tags.
+    tag_on_create: BTreeMap<&'static str, &'static str>,
 }
 
 impl AccessRules {
@@ -45,6 +48,7 @@ impl AccessRules {
             authorize: None,
             keys: &[],
             tags: None,
+            tag_on_create: BTreeMap::new(),
         }
     }
 }
@@ -68,6 +72,15 @@ impl Service {
     #[must_use]
     pub fn tagged(mut self, tags: ReadTags) -> Self {
         self.access.tags = Some(tags);
+        self
+    }
+
+    /// Requires the permission for the operation `tag` if a request of one of `creating` has tags.
+    /// Otherwise a caller could choose tags that give others more permissions.
+    #[must_use]
+    pub fn tagging_on_create(mut self, tag: &'static str, creating: &[&'static str]) -> Self {
+        let pairs = creating.iter().map(|create| (*create, tag));
+        self.access.tag_on_create.extend(pairs);
         self
     }
 
@@ -108,12 +121,21 @@ impl Service {
             Arc::new(permissions.with_input(service, keys, operation, &members.named));
         let mut with_keys = cx.clone();
         with_keys.permissions = Permissions::shared(Arc::clone(&permissions) as _);
+        if let Some(tag) = self.access.tag_on_create.get(operation.name)
+            && has_tags(&members.named)
+        {
+            with_keys.permissions = Permissions::shared(Arc::new(TagOnCreate {
+                permissions: with_keys.permissions.clone(),
+                create_action: format!("{service}:{}", operation.name),
+                tag_action: format!("{service}:{tag}"),
+            }));
+        }
         loop {
             let checked = match self.access.authorize {
                 Some(authorize) => authorize(&with_keys, operation, members).await,
                 None => {
                     let arns = (self.access.resources)(cx.scope(), operation.name, &members.named);
-                    with_keys.check_operation(service, operation, members, &arns)
+                    with_keys.check_operation(service, operation, &arns)
                 }
             };
             match checked {
@@ -155,51 +177,37 @@ impl Context {
         &self,
         service: &str,
         operation: &Operation,
-        members: &Members,
         resources: &[String],
     ) -> Result<(), Error> {
         let action = format!("{service}:{}", operation.name);
         let any = resources.is_empty().then_some("*");
         for resource in resources.iter().map(String::as_str).chain(any) {
             self.permissions.check(&action, resource)?;
-            self.check_tag_on_create(&action, resource, members)?;
+        }
+        Ok(())
+    }
+}
+
+/// The permissions of a request that creates a resource with tags.
+struct TagOnCreate {
+    permissions: Permissions,
+    create_action: String,
+    tag_action: String,
+}
+
+impl Judge for TagOnCreate {
+    fn check(&self, question: &Question<'_>) -> Result<(), Error> {
+        self.permissions.ask(question)?;
+        if question.action == self.create_action {
+            self.permissions
+                .check(&self.tag_action, question.resource)?;
         }
         Ok(())
     }
 
-    /// Checks the permission to tag a resource that a request creates with tags. Otherwise a caller
-    /// could choose tags that give others more permissions.
-    ///
-    /// # Errors
-    /// The caller's policies do not allow it.
-    pub fn check_tag_on_create(
-        &self,
-        action: &str,
-        resource: &str,
-        members: &Members,
-    ) -> Result<(), Error> {
-        match TAG_ON_CREATE.iter().find(|(create, _)| *create == action) {
-            Some((_, tag)) if has_tags(&members.named) => self.permissions.check(tag, resource),
-            _ => Ok(()),
-        }
+    fn is_let(&self, question: &Question<'_>) -> bool {
+        let tag = Question::new(&self.tag_action, question.resource);
+        self.permissions.is_let(question)
+            && (question.action != self.create_action || self.permissions.ask(&tag).is_ok())
     }
 }
-
-/// The actions that need a second one if the request has tags, by their services' API references.
-const TAG_ON_CREATE: [(&str, &str); 12] = [
-    ("cloudwatch:PutCompositeAlarm", "cloudwatch:TagResource"),
-    ("cloudwatch:PutDashboard", "cloudwatch:TagResource"),
-    ("cloudwatch:PutMetricAlarm", "cloudwatch:TagResource"),
-    ("ecr:CreateRepository", "ecr:TagResource"),
-    ("events:CreateEventBus", "events:TagResource"),
-    ("events:PutRule", "events:TagResource"),
-    (
-        "firehose:CreateDeliveryStream",
-        "firehose:TagDeliveryStream",
-    ),
-    ("kms:CreateKey", "kms:TagResource"),
-    ("secretsmanager:CreateSecret", "secretsmanager:TagResource"),
-    ("sns:CreateTopic", "sns:TagResource"),
-    ("sqs:CreateQueue", "sqs:TagQueue"),
-    ("ssm:PutParameter", "ssm:AddTagsToResource"),
-];

@@ -10,6 +10,7 @@
 //! - [`Context::update`], [`Context::list`]: one changed document, one page of a list.
 //! - [`Watched`], [`Mirror`]: documents that each gateway has in its memory, for questions without
 //!   IO.
+//! - [`TagRules`], [`Service::on_tags`]: the limits of tags, and their operations.
 //! - [`page`]: pages of lists and their tokens.
 //! - [`Context::send`], [`requests`]: an operation of another service, for the same caller.
 //! - [`Context::assume_role`], [`Context::of_service`]: the identities of work without a caller.
@@ -51,6 +52,7 @@ mod sent;
 mod service;
 mod socket;
 mod steps;
+mod tags;
 mod target;
 #[cfg(test)]
 mod tests;
@@ -78,5 +80,6 @@ pub use service::{
     Events, Kept, Opening, Running, Scope, Service, Upkeep, Validate, Work, Working,
 };
 pub use socket::{Accept, Message, Socket, Talking};
+pub use tags::{TagChange, TagError, TagHandler, TagRequest, TagRules};
 pub use target::{Target, TargetKind, TargetMessage};
 pub use usage::Unbilled;

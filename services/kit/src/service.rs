@@ -382,7 +382,11 @@ impl Service {
         run(cx, members).await
     }
 
-    fn validate(&self, operation: &'static Operation, members: &Members) -> Result<(), Error> {
+    /// Checks the constraints of an input. Afterwards it has all required members.
+    ///
+    /// # Errors
+    /// The service's error for a violated constraint.
+    pub fn validate(&self, operation: &'static Operation, members: &Members) -> Result<(), Error> {
         match self.own.validate {
             Some(validate) => validate(operation, members),
             None => self.model.check(operation, members),

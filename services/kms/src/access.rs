@@ -67,7 +67,7 @@ pub(crate) fn authorize<'a>(
         let action = format!("kms:{name}");
         match name {
             "CreateKey" | "GenerateRandom" | "ListAliases" | "ListKeys" | "ListRetirableGrants" => {
-                return cx.check_operation("kms", operation, members, &[]);
+                return cx.check_operation("kms", operation, &[]);
             }
             "CreateAlias" | "UpdateAlias" | "DeleteAlias" => {
                 let alias = text(members, "AliasName").unwrap_or_default();

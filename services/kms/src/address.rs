@@ -89,8 +89,7 @@ impl Address {
     }
 
     /// Finds a key of the caller's own account. The operation is not for keys of other accounts.
-    pub(crate) async fn of_own(cx: &Context, text: Option<&str>) -> Result<Self, Error> {
-        let text = text.unwrap_or_default();
+    pub(crate) async fn of_own(cx: &Context, text: &str) -> Result<Self, Error> {
         let address = Self::of(cx, text).await?;
         match address.home.account() == cx.account() {
             true => Ok(address),

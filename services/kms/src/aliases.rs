@@ -60,7 +60,7 @@ fn check_name(name: &str) -> Result<(), Error> {
 }
 
 /// Finds the key that an alias is to have.
-async fn new_target(cx: &Context, key_id: Option<&str>) -> Result<(Address, Found<Key>), Error> {
+async fn new_target(cx: &Context, key_id: &str) -> Result<(Address, Found<Key>), Error> {
     let address = Address::of_own(cx, key_id).await?;
     if address.alias.is_some() {
         return Err(invalid("Aliases must refer to keys. Not aliases"));
@@ -73,7 +73,7 @@ async fn new_target(cx: &Context, key_id: Option<&str>) -> Result<(Address, Foun
 }
 
 pub(crate) async fn create_alias(cx: &Context, input: CreateAliasRequest) -> Result<(), Error> {
-    let name = input.alias_name.unwrap_or_default();
+    let name = input.alias_name;
     check_name(&name)?;
     let arn = cx.arn("kms", &name);
     for mut plan in cx.attempts() {
@@ -81,7 +81,7 @@ pub(crate) async fn create_alias(cx: &Context, input: CreateAliasRequest) -> Res
             let text = format!("An alias with the name {arn} already exists");
             return Err(Error::new(codes::ALREADY_EXISTS, text));
         }
-        let (address, key) = new_target(cx, input.target_key_id.as_deref()).await?;
+        let (address, key) = new_target(cx, &input.target_key_id).await?;
         let now_ms = cx.platform.unix_ms();
         let alias = Alias {
             key_id: address.id,
@@ -112,12 +112,12 @@ fn too_many() -> Error {
 /// Gives an alias another key. "The current and new KMS key must be the same type, and they must
 /// have the same key usage."
 pub(crate) async fn update_alias(cx: &Context, input: UpdateAliasRequest) -> Result<(), Error> {
-    let name = input.alias_name.unwrap_or_default();
+    let name = input.alias_name;
     check_name(&name)?;
     for mut plan in cx.attempts() {
         let found = cx.get::<Alias>(&name).await?;
         let mut alias = found.ok_or_else(|| missing(cx, &name))?;
-        let (address, key) = new_target(cx, input.target_key_id.as_deref()).await?;
+        let (address, key) = new_target(cx, &input.target_key_id).await?;
         let before = Address::new(address.home, alias.value.key_id).key().await?;
         let kind = |key: &Found<Key>| (key.value.usage.clone(), key.value.spec.is_symmetric());
         if kind(&before) != kind(&key) {
@@ -139,7 +139,7 @@ pub(crate) async fn update_alias(cx: &Context, input: UpdateAliasRequest) -> Res
 }
 
 pub(crate) async fn delete_alias(cx: &Context, input: DeleteAliasRequest) -> Result<(), Error> {
-    let name = input.alias_name.unwrap_or_default();
+    let name = input.alias_name;
     check_name(&name)?;
     for mut plan in cx.attempts() {
         let found = cx.get::<Alias>(&name).await?;
@@ -157,7 +157,7 @@ pub(crate) async fn list_aliases(
 ) -> Result<ListAliasesResponse, Error> {
     let of = match &input.key_id {
         Some(id) => {
-            let address = Address::of_own(cx, Some(id)).await?;
+            let address = Address::of_own(cx, id).await?;
             address.key().await?;
             Some(address.id)
         }

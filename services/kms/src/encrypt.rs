@@ -16,11 +16,11 @@ use crate::usable::{Encrypted, Usable, check_dry_run, check_recipient, ignores_c
 use crate::{invalid, material, unsupported};
 
 pub(crate) async fn encrypt(cx: &Context, input: EncryptRequest) -> Result<EncryptResponse, Error> {
-    let key = Usable::of(cx, input.key_id.as_deref(), ENCRYPT, "Encrypt").await?;
+    let key = Usable::of(cx, &input.key_id, ENCRYPT, "Encrypt").await?;
     let algorithm = input.encryption_algorithm;
     let algorithm = algorithm.unwrap_or_else(|| SYMMETRIC.to_owned());
     let context = input.encryption_context.unwrap_or_default();
-    let plaintext = input.plaintext.unwrap_or_default();
+    let plaintext = input.plaintext;
     let ciphertext = key.encrypt(cx, &algorithm, (&context, &plaintext))?;
     check_dry_run(input.dry_run)?;
     Ok(EncryptResponse {
@@ -33,7 +33,13 @@ pub(crate) async fn encrypt(cx: &Context, input: EncryptRequest) -> Result<Encry
 pub(crate) async fn decrypt(cx: &Context, input: DecryptRequest) -> Result<DecryptResponse, Error> {
     check_recipient(input.recipient.as_ref())?;
     if ignores_ciphertext(input.dry_run, &input.dry_run_modifiers.unwrap_or_default()) {
-        Usable::of(cx, input.key_id.as_deref(), ENCRYPT, "Decrypt").await?;
+        Usable::of(
+            cx,
+            input.key_id.as_deref().unwrap_or_default(),
+            ENCRYPT,
+            "Decrypt",
+        )
+        .await?;
         check_dry_run(input.dry_run)?;
     }
     let encrypted = Encrypted {
@@ -64,7 +70,7 @@ pub(crate) async fn re_encrypt(
         blob: input.ciphertext_blob.unwrap_or_default(),
     };
     let source = encrypted.decrypt(cx, "ReEncryptFrom").await?;
-    let key_id = input.destination_key_id.as_deref();
+    let key_id = input.destination_key_id.as_str();
     let key = Usable::of(cx, key_id, ENCRYPT, "ReEncryptTo").await?;
     let algorithm = input.destination_encryption_algorithm;
     let algorithm = algorithm.unwrap_or_else(|| SYMMETRIC.to_owned());
@@ -106,7 +112,7 @@ pub(crate) async fn generate_data_key(
     input: GenerateDataKeyRequest,
 ) -> Result<GenerateDataKeyResponse, Error> {
     check_recipient(input.recipient.as_ref())?;
-    let key = Usable::of(cx, input.key_id.as_deref(), ENCRYPT, "GenerateDataKey").await?;
+    let key = Usable::of(cx, &input.key_id, ENCRYPT, "GenerateDataKey").await?;
     let length = data_key_len(input.key_spec.as_deref(), input.number_of_bytes)?;
     let context = input.encryption_context.unwrap_or_default();
     let plaintext = material::random(cx, length);
@@ -125,7 +131,7 @@ pub(crate) async fn generate_data_key_without_plaintext(
     input: GenerateDataKeyWithoutPlaintextRequest,
 ) -> Result<GenerateDataKeyWithoutPlaintextResponse, Error> {
     let operation = "GenerateDataKeyWithoutPlaintext";
-    let key = Usable::of(cx, input.key_id.as_deref(), ENCRYPT, operation).await?;
+    let key = Usable::of(cx, &input.key_id, ENCRYPT, operation).await?;
     let length = data_key_len(input.key_spec.as_deref(), input.number_of_bytes)?;
     let context = input.encryption_context.unwrap_or_default();
     let plaintext = material::random(cx, length);
@@ -174,8 +180,8 @@ pub(crate) async fn generate_data_key_pair(
     input: GenerateDataKeyPairRequest,
 ) -> Result<GenerateDataKeyPairResponse, Error> {
     check_recipient(input.recipient.as_ref())?;
-    let key = Usable::of(cx, input.key_id.as_deref(), ENCRYPT, "GenerateDataKeyPair").await?;
-    let spec = input.key_pair_spec.unwrap_or_default();
+    let key = Usable::of(cx, &input.key_id, ENCRYPT, "GenerateDataKeyPair").await?;
+    let spec = input.key_pair_spec;
     let how = (input.encryption_context, input.dry_run);
     let pair = data_key_pair(cx, key, &spec, how).await?;
     Ok(GenerateDataKeyPairResponse {
@@ -193,8 +199,8 @@ pub(crate) async fn generate_data_key_pair_without_plaintext(
     input: GenerateDataKeyPairWithoutPlaintextRequest,
 ) -> Result<GenerateDataKeyPairWithoutPlaintextResponse, Error> {
     let operation = "GenerateDataKeyPairWithoutPlaintext";
-    let key = Usable::of(cx, input.key_id.as_deref(), ENCRYPT, operation).await?;
-    let spec = input.key_pair_spec.unwrap_or_default();
+    let key = Usable::of(cx, &input.key_id, ENCRYPT, operation).await?;
+    let spec = input.key_pair_spec;
     let how = (input.encryption_context, input.dry_run);
     let pair = data_key_pair(cx, key, &spec, how).await?;
     Ok(GenerateDataKeyPairWithoutPlaintextResponse {

@@ -69,7 +69,7 @@ fn terms(input: CreateGrantRequest) -> Result<Terms, Error> {
         name: input.name,
         grantee: grantee.ok_or_else(|| invalid("GranteePrincipal is required."))?,
         retiree: one(input.retiring_principal, input.retiring_service_principal)?,
-        operations: input.operations.unwrap_or_default(),
+        operations: input.operations,
         constraints: input.constraints,
     })
 }
@@ -90,7 +90,7 @@ pub(crate) async fn create_grant(
     cx: &Context,
     input: CreateGrantRequest,
 ) -> Result<CreateGrantResponse, Error> {
-    let address = Address::of(cx, input.key_id.as_deref().unwrap_or_default()).await?;
+    let address = Address::of(cx, &input.key_id).await?;
     let (home, dry_run) = (&address.home, input.dry_run);
     let terms = terms(input)?;
     let grant_id = new_id(cx, &address.id, &terms)?;
@@ -172,7 +172,7 @@ pub(crate) async fn list_grants(
     cx: &Context,
     input: ListGrantsRequest,
 ) -> Result<ListGrantsResponse, Error> {
-    let address = Address::of(cx, input.key_id.as_deref().unwrap_or_default()).await?;
+    let address = Address::of(cx, &input.key_id).await?;
     address.key().await?;
     let grant_id = input.grant_id.as_deref().unwrap_or_default();
     if !grant_id.is_empty() {
@@ -221,9 +221,9 @@ async fn end(address: &Address, grant_id: &str, dry_run: Option<bool>) -> Result
 }
 
 pub(crate) async fn revoke_grant(cx: &Context, input: RevokeGrantRequest) -> Result<(), Error> {
-    let address = Address::of(cx, &input.key_id.unwrap_or_default()).await?;
+    let address = Address::of(cx, &input.key_id).await?;
     address.key().await?;
-    end(&address, &input.grant_id.unwrap_or_default(), input.dry_run).await
+    end(&address, &input.grant_id, input.dry_run).await
 }
 
 /// Returns the key and the grant that a request wants to retire, by their ids or by a token.

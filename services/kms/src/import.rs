@@ -47,13 +47,13 @@ pub(crate) async fn get_parameters_for_import(
     cx: &Context,
     input: GetParametersForImportRequest,
 ) -> Result<GetParametersForImportResponse, Error> {
-    let address = Address::of_own(cx, input.key_id.as_deref()).await?;
+    let address = Address::of_own(cx, &input.key_id).await?;
     let found = address.key().await?;
     let (arn, now_ms) = (address.arn(), cx.platform.unix_ms());
     check_external(&address, &found.value)?;
     found.value.check_state(&arn, now_ms, &STATES)?;
-    let algorithm = input.wrapping_algorithm.unwrap_or_default();
-    let spec = Spec::of(&input.wrapping_key_spec.unwrap_or_default());
+    let algorithm = input.wrapping_algorithm;
+    let spec = Spec::of(&input.wrapping_key_spec);
     let kind = spec.map(Spec::kind);
     let kind = kind.filter(|kind| matches!(kind, Kind::Rsa(_)));
     let (Some(kind), false) = (kind, algorithm.contains("PKCS1") || algorithm == "SM2PKE") else {
@@ -216,10 +216,7 @@ pub(crate) async fn import_key_material(
     cx: &Context,
     input: ImportKeyMaterialRequest,
 ) -> Result<ImportKeyMaterialResponse, Error> {
-    let (token, wrapped) = (
-        input.import_token.unwrap_or_default(),
-        input.encrypted_key_material.unwrap_or_default(),
-    );
+    let (token, wrapped) = (input.import_token, input.encrypted_key_material);
     let now_ms = cx.platform.unix_ms();
     let asked = Import {
         token: &token,
@@ -233,7 +230,7 @@ pub(crate) async fn import_key_material(
         let id = import(address, found, now_ms, &asked)?;
         Ok(Some(id).filter(|_| found.value.spec.is_symmetric()))
     };
-    let (address, id) = states::change(cx, input.key_id.as_deref(), &STATES, set).await?;
+    let (address, id) = states::change(cx, &input.key_id, &STATES, set).await?;
     Ok(ImportKeyMaterialResponse {
         key_id: Some(address.arn()),
         key_material_id: id,
@@ -270,7 +267,7 @@ pub(crate) async fn delete_imported_key_material(
         State::PendingImport,
         State::PendingDeletion,
     ];
-    let (address, id) = states::change(cx, input.key_id.as_deref(), &states, set).await?;
+    let (address, id) = states::change(cx, &input.key_id, &states, set).await?;
     Ok(DeleteImportedKeyMaterialResponse {
         key_id: Some(address.arn()),
         key_material_id: id,

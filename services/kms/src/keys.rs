@@ -15,7 +15,8 @@ use crate::model::{
 };
 use crate::pages::{self, LIST};
 use crate::specs::{AGREE, ENCRYPT, MAC, SIGN, SYMMETRIC, Spec};
-use crate::{invalid, material, policies, tags, unsupported};
+use crate::states::TAGS;
+use crate::{invalid, material, policies, unsupported};
 
 /// Keys of an account. The limit is Hearth's own, since each key is in the replicated state.
 const KEYS_MAX: u32 = 10_000;
@@ -133,7 +134,7 @@ pub(crate) async fn create_key(
 ) -> Result<CreateKeyResponse, Error> {
     let (spec, usage) = chosen(&input)?;
     let is_external = is_external(&input)?;
-    let tags = tags::with(&BTreeMap::new(), input.tags.as_deref().unwrap_or_default())?;
+    let tags = TAGS.create(input.tags.clone())?;
     let id = match input.multi_region {
         Some(true) => format!("{MULTI_REGION}{}", cx.uuid().replace('-', "")),
         _ => cx.uuid(),
@@ -170,7 +171,7 @@ pub(crate) async fn describe_key(
     cx: &Context,
     input: DescribeKeyRequest,
 ) -> Result<DescribeKeyResponse, Error> {
-    let address = Address::of(cx, &input.key_id.unwrap_or_default()).await?;
+    let address = Address::of(cx, &input.key_id).await?;
     let key = address.key().await?.value;
     Ok(DescribeKeyResponse {
         key_metadata: Some(metadata(&address, &key)),

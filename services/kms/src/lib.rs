@@ -25,7 +25,6 @@ mod sealed;
 mod sign;
 mod specs;
 mod states;
-mod tags;
 #[cfg(test)]
 mod tests;
 mod usable;
@@ -43,6 +42,7 @@ static MODEL: LazyLock<Model> = LazyLock::new(|| Model::read(include_str!("../mo
 /// Returns the service with its operations and their handlers.
 pub fn service() -> Service {
     Service::new(&MODEL, |_, _, _| Vec::new())
+        .tagging_on_create("TagResource", &["CreateKey"])
         .authorizing(access::authorize)
         .with_keys(access::KEYS)
         .tagged(|cx, arn| match arn.typed() {
@@ -94,9 +94,12 @@ pub fn service() -> Service {
         .on(states::enable_key)
         .on(states::schedule_key_deletion)
         .on(states::update_key_description)
-        .on(tags::list_resource_tags)
-        .on(tags::tag_resource)
-        .on(tags::untag_resource)
+        .on(states::list_resource_tags)
+        .on_tags(
+            &["TagResource", "UntagResource"],
+            states::TAGS,
+            |cx, request| Box::pin(states::tags(cx, request)),
+        )
         .lacking("a cluster has one region", &["ReplicateKey"])
 }
 

@@ -74,10 +74,10 @@ fn check_name(name: Option<&str>) -> Result<(), Error> {
 
 pub(crate) async fn put_key_policy(cx: &Context, input: PutKeyPolicyRequest) -> Result<(), Error> {
     check_name(input.policy_name.as_deref())?;
-    let mut address = Address::of_own(cx, input.key_id.as_deref()).await?;
+    let mut address = Address::of_own(cx, &input.key_id).await?;
     // The policy must let the caller change it, and not the account.
     address.home = cx.clone();
-    let policy = input.policy.unwrap_or_default();
+    let policy = input.policy;
     let is_bypassed = input.bypass_policy_lockout_safety_check == Some(true);
     check(&address, &policy, is_bypassed)?;
     let change = |found: &mut Found<Key>| {
@@ -92,7 +92,7 @@ pub(crate) async fn get_key_policy(
     cx: &Context,
     input: GetKeyPolicyRequest,
 ) -> Result<GetKeyPolicyResponse, Error> {
-    let address = Address::of_own(cx, input.key_id.as_deref()).await?;
+    let address = Address::of_own(cx, &input.key_id).await?;
     let key = address.key().await?;
     check_name(input.policy_name.as_deref())?;
     Ok(GetKeyPolicyResponse {
@@ -105,7 +105,7 @@ pub(crate) async fn list_key_policies(
     cx: &Context,
     input: ListKeyPoliciesRequest,
 ) -> Result<ListKeyPoliciesResponse, Error> {
-    let address = Address::of_own(cx, input.key_id.as_deref()).await?;
+    let address = Address::of_own(cx, &input.key_id).await?;
     address.key().await?;
     Ok(ListKeyPoliciesResponse {
         policy_names: Some(vec![DEFAULT.to_owned()]),

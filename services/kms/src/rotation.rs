@@ -104,7 +104,7 @@ pub(crate) async fn enable_key_rotation(
         rotation.period_days = Some(period);
         Ok(())
     };
-    let changed = states::change(cx, input.key_id.as_deref(), &[], set).await;
+    let changed = states::change(cx, &input.key_id, &[], set).await;
     changed.map(drop)
 }
 
@@ -118,7 +118,7 @@ pub(crate) async fn disable_key_rotation(
         found.value.rotation.period_days = None;
         Ok(())
     };
-    let changed = states::change(cx, input.key_id.as_deref(), &[], set).await;
+    let changed = states::change(cx, &input.key_id, &[], set).await;
     changed.map(drop)
 }
 
@@ -126,7 +126,7 @@ pub(crate) async fn get_key_rotation_status(
     cx: &Context,
     input: GetKeyRotationStatusRequest,
 ) -> Result<GetKeyRotationStatusResponse, Error> {
-    let address = Address::of(cx, &input.key_id.unwrap_or_default()).await?;
+    let address = Address::of(cx, &input.key_id).await?;
     let key = address.key().await?.value;
     check_symmetric(&key)?;
     // "While the KMS key is pending deletion, its key rotation status is `false`."
@@ -168,7 +168,7 @@ pub(crate) async fn rotate_key_on_demand(
         key.rotation.on_demand += 1;
         rotate(cx, found, true)
     };
-    let (address, ()) = states::change(cx, input.key_id.as_deref(), &[], set).await?;
+    let (address, ()) = states::change(cx, &input.key_id, &[], set).await?;
     Ok(RotateKeyOnDemandResponse {
         key_id: Some(address.arn()),
     })
@@ -213,7 +213,7 @@ pub(crate) async fn list_key_rotations(
     cx: &Context,
     input: ListKeyRotationsRequest,
 ) -> Result<ListKeyRotationsResponse, Error> {
-    let address = Address::of_own(cx, input.key_id.as_deref()).await?;
+    let address = Address::of_own(cx, &input.key_id).await?;
     let key = address.key().await?.value;
     check_symmetric(&key)?;
     let is_whole = input.include_key_material.as_deref() == Some("ALL_KEY_MATERIAL");

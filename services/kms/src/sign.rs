@@ -42,9 +42,9 @@ fn signed(
 }
 
 pub(crate) async fn sign(cx: &Context, input: SignRequest) -> Result<SignResponse, Error> {
-    let key = Usable::of(cx, input.key_id.as_deref(), SIGN, "Sign").await?;
-    let algorithm = input.signing_algorithm.unwrap_or_default();
-    let message = input.message.unwrap_or_default();
+    let key = Usable::of(cx, &input.key_id, SIGN, "Sign").await?;
+    let algorithm = input.signing_algorithm;
+    let message = input.message;
     let signed = signed(&key, &algorithm, &message, input.message_type.as_deref())?;
     check_dry_run(input.dry_run)?;
     let (kind, secret, name) = (key.kind(), key.current_secret()?, algorithm.clone());
@@ -59,12 +59,12 @@ pub(crate) async fn sign(cx: &Context, input: SignRequest) -> Result<SignRespons
 
 /// Verifies a signature. Another signature than that of the message is an error.
 pub(crate) async fn verify(cx: &Context, input: VerifyRequest) -> Result<VerifyResponse, Error> {
-    let key = Usable::of(cx, input.key_id.as_deref(), SIGN, "Verify").await?;
-    let algorithm = input.signing_algorithm.unwrap_or_default();
-    let message = input.message.unwrap_or_default();
+    let key = Usable::of(cx, &input.key_id, SIGN, "Verify").await?;
+    let algorithm = input.signing_algorithm;
+    let message = input.message;
     let signed = signed(&key, &algorithm, &message, input.message_type.as_deref())?;
     check_dry_run(input.dry_run)?;
-    let signature = input.signature.unwrap_or_default();
+    let signature = input.signature;
     let pair = (&signed, &signature[..]);
     if !pairs::is_signed(key.kind(), &algorithm, key.public()?, pair) {
         return Err(Error::new(codes::KMS_INVALID_SIGNATURE, ""));
@@ -81,7 +81,7 @@ pub(crate) async fn get_public_key(
     cx: &Context,
     input: GetPublicKeyRequest,
 ) -> Result<GetPublicKeyResponse, Error> {
-    let address = Address::of(cx, &input.key_id.unwrap_or_default()).await?;
+    let address = Address::of(cx, &input.key_id).await?;
     let (key, arn) = (address.key().await?.value, address.arn());
     let spec = key.spec.name();
     if matches!(key.spec.kind(), Kind::Symmetric | Kind::Hmac(_)) {
@@ -118,12 +118,9 @@ pub(crate) async fn generate_mac(
     cx: &Context,
     input: GenerateMacRequest,
 ) -> Result<GenerateMacResponse, Error> {
-    let key = Usable::of(cx, input.key_id.as_deref(), MAC, "GenerateMac").await?;
-    let algorithm = input.mac_algorithm.unwrap_or_default();
-    let mac = hmac::sign(
-        &mac_key(&key, &algorithm)?,
-        &input.message.unwrap_or_default(),
-    );
+    let key = Usable::of(cx, &input.key_id, MAC, "GenerateMac").await?;
+    let algorithm = input.mac_algorithm;
+    let mac = hmac::sign(&mac_key(&key, &algorithm)?, &input.message);
     check_dry_run(input.dry_run)?;
     Ok(GenerateMacResponse {
         mac: Some(mac.as_ref().to_vec().into()),
@@ -136,12 +133,12 @@ pub(crate) async fn verify_mac(
     cx: &Context,
     input: VerifyMacRequest,
 ) -> Result<VerifyMacResponse, Error> {
-    let key = Usable::of(cx, input.key_id.as_deref(), MAC, "VerifyMac").await?;
-    let algorithm = input.mac_algorithm.unwrap_or_default();
+    let key = Usable::of(cx, &input.key_id, MAC, "VerifyMac").await?;
+    let algorithm = input.mac_algorithm;
     let with = mac_key(&key, &algorithm)?;
     check_dry_run(input.dry_run)?;
-    let message = input.message.unwrap_or_default();
-    let verified = hmac::verify(&with, &message, &input.mac.unwrap_or_default());
+    let message = input.message;
+    let verified = hmac::verify(&with, &message, &input.mac);
     verified.map_err(|_| Error::new(codes::KMS_INVALID_MAC, ""))?;
     Ok(VerifyMacResponse {
         key_id: Some(key.arn),
@@ -155,11 +152,11 @@ pub(crate) async fn derive_shared_secret(
     input: DeriveSharedSecretRequest,
 ) -> Result<DeriveSharedSecretResponse, Error> {
     check_recipient(input.recipient.as_ref())?;
-    let key = Usable::of(cx, input.key_id.as_deref(), AGREE, "DeriveSharedSecret").await?;
-    let algorithm = input.key_agreement_algorithm.unwrap_or_default();
+    let key = Usable::of(cx, &input.key_id, AGREE, "DeriveSharedSecret").await?;
+    let algorithm = input.key_agreement_algorithm;
     key.check_algorithm(&algorithm)?;
     check_dry_run(input.dry_run)?;
-    let other = input.public_key.unwrap_or_default();
+    let other = input.public_key;
     let secret = pairs::agree(key.kind(), &key.current_secret()?, &other);
     // AWS has no text for a public key that is not one of the same curve.
     let secret = secret.map_err(|_| invalid(""))?;

@@ -1,15 +1,17 @@
 //! Changes of a key that exists: its state, its description and its deletion.
 
-use hearth_kit::{Context, Error, Found, Stored, timestamp};
+use hearth_kit::{Context, Error, Found, Stored, TagError, TagRequest, TagRules, Tags, timestamp};
 
 use crate::address::Address;
 use crate::documents::{Alias, Grant, Key, State};
-use crate::invalid;
 use crate::model::{
     CancelKeyDeletionRequest, CancelKeyDeletionResponse, DisableKeyRequest, EnableKeyRequest,
-    ScheduleKeyDeletionRequest, ScheduleKeyDeletionResponse, UpdateKeyDescriptionRequest, codes,
+    ListResourceTagsRequest, ListResourceTagsResponse, ScheduleKeyDeletionRequest,
+    ScheduleKeyDeletionResponse, Tag, UpdateKeyDescriptionRequest, codes,
 };
+use crate::pages::SHORT_LIST;
 use crate::rotation;
+use crate::{invalid, pages};
 
 /// The waiting period, if the request does not say.
 const WINDOW_DAYS: i32 = 30;
@@ -30,7 +32,7 @@ pub(crate) fn check_customer(address: &Address, found: &Found<Key>) -> Result<()
 /// Changes a key of the caller's account that is not AWS's.
 pub(crate) async fn change<R: Send>(
     cx: &Context,
-    key_id: Option<&str>,
+    key_id: &str,
     states: &[State],
     mut change: impl FnMut(&Address, &mut Found<Key>) -> Result<R, Error> + Send,
 ) -> Result<(Address, R), Error> {
@@ -43,7 +45,7 @@ pub(crate) async fn change<R: Send>(
     Ok((address, result))
 }
 
-async fn switch(cx: &Context, key_id: Option<&str>, is_disabled: bool) -> Result<(), Error> {
+async fn switch(cx: &Context, key_id: &str, is_disabled: bool) -> Result<(), Error> {
     let set = |_: &Address, found: &mut Found<Key>| {
         found.value.is_disabled = is_disabled;
         Ok(())
@@ -53,24 +55,24 @@ async fn switch(cx: &Context, key_id: Option<&str>, is_disabled: bool) -> Result
 }
 
 pub(crate) async fn enable_key(cx: &Context, input: EnableKeyRequest) -> Result<(), Error> {
-    switch(cx, input.key_id.as_deref(), false).await
+    switch(cx, &input.key_id, false).await
 }
 
 pub(crate) async fn disable_key(cx: &Context, input: DisableKeyRequest) -> Result<(), Error> {
-    switch(cx, input.key_id.as_deref(), true).await
+    switch(cx, &input.key_id, true).await
 }
 
 pub(crate) async fn update_key_description(
     cx: &Context,
     input: UpdateKeyDescriptionRequest,
 ) -> Result<(), Error> {
-    let description = input.description.unwrap_or_default();
+    let description = input.description;
     let set = |_: &Address, found: &mut Found<Key>| {
         found.value.description.clone_from(&description);
         Ok(())
     };
     let states = [State::Disabled, State::PendingImport];
-    let changed = change(cx, input.key_id.as_deref(), &states, set).await;
+    let changed = change(cx, &input.key_id, &states, set).await;
     changed.map(drop)
 }
 
@@ -89,7 +91,7 @@ pub(crate) async fn schedule_key_deletion(
         Ok(())
     };
     let states = [State::Disabled, State::PendingImport];
-    let (address, ()) = change(cx, input.key_id.as_deref(), &states, set).await?;
+    let (address, ()) = change(cx, &input.key_id, &states, set).await?;
     Ok(ScheduleKeyDeletionResponse {
         key_id: Some(address.arn()),
         deletion_date: Some(timestamp(deletion_ms)),
@@ -116,7 +118,7 @@ pub(crate) async fn cancel_key_deletion(
         State::Disabled,
         State::PendingImport,
     ];
-    let (address, ()) = change(cx, input.key_id.as_deref(), &states, set).await?;
+    let (address, ()) = change(cx, &input.key_id, &states, set).await?;
     Ok(CancelKeyDeletionResponse {
         key_id: Some(address.arn()),
     })
@@ -187,4 +189,46 @@ async fn clear<T: Stored + Sync>(
         }
     }
     Ok(true)
+}
+
+pub(crate) async fn list_resource_tags(
+    cx: &Context,
+    input: ListResourceTagsRequest,
+) -> Result<ListResourceTagsResponse, Error> {
+    let address = Address::of_own(cx, &input.key_id).await?;
+    let tags = address.key().await?.tags.into_iter();
+    let tags = tags.map(|(key, value)| Tag {
+        tag_key: key,
+        tag_value: value,
+    });
+    let place = (
+        input.marker.as_deref(),
+        pages::limit(input.limit, SHORT_LIST),
+    );
+    let (tags, next_marker) = pages::cut(tags.collect(), |tag| Some(&tag.tag_key), place)?;
+    Ok(ListResourceTagsResponse {
+        tags: Some(tags),
+        truncated: Some(next_marker.is_some()),
+        next_marker,
+    })
+}
+
+pub(crate) const TAGS: TagRules = TagRules::new(|error| match error {
+    TagError::TooMany => Error::new(codes::TAG, "Too many tags"),
+    TagError::Reserved => Error::new(codes::TAG, "Tags beginning with aws: are reserved"),
+    _ => Error::new(codes::TAG, error.to_string()),
+})
+.with_unique_keys();
+
+/// Changes the tags of a key.
+pub(crate) async fn tags(cx: &Context, request: TagRequest) -> Result<Tags, Error> {
+    let set = |_: &Address, found: &mut Found<Key>| request.apply(&mut found.tags);
+    change(
+        cx,
+        &request.resource,
+        &[State::Disabled, State::PendingImport],
+        set,
+    )
+    .await?;
+    Ok(Tags::new())
 }

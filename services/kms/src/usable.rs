@@ -68,11 +68,11 @@ impl Usable {
     /// There is no such key, it cannot be used now, or it has another usage.
     pub(crate) async fn of(
         cx: &Context,
-        key_id: Option<&str>,
+        key_id: &str,
         usage: &str,
         operation: &str,
     ) -> Result<Self, Error> {
-        let address = Address::of(cx, key_id.unwrap_or_default()).await?;
+        let address = Address::of(cx, key_id).await?;
         Self::at(address, usage, operation).await
     }
 

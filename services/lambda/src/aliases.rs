@@ -24,9 +24,9 @@ pub(super) async fn create(
     cx: &Context,
     input: CreateAliasRequest,
 ) -> Result<AliasConfiguration, ApiError> {
-    let function = unqualified(cx, input.function_name.as_deref())?;
-    let alias = input.name.unwrap_or_default();
-    let target = input.function_version.unwrap_or_default();
+    let function = unqualified(cx, &input.function_name)?;
+    let alias = input.name;
+    let target = input.function_version;
     let change = VersionChange::CreateAlias {
         alias: alias.clone(),
         version: version(cx, &function, &target)?,
@@ -55,8 +55,8 @@ pub(super) async fn update(
     cx: &Context,
     input: UpdateAliasRequest,
 ) -> Result<AliasConfiguration, ApiError> {
-    let function = unqualified(cx, input.function_name.as_deref())?;
-    let alias = input.name.unwrap_or_default();
+    let function = unqualified(cx, &input.function_name)?;
+    let alias = input.name;
     let target = input.function_version.as_deref();
     let routing = input.routing_config;
     let change = VersionChange::UpdateAlias {
@@ -75,10 +75,8 @@ pub(super) async fn update(
 }
 
 pub(super) async fn delete(cx: &Context, input: DeleteAliasRequest) -> Result<(), ApiError> {
-    let function = unqualified(cx, input.function_name.as_deref())?;
-    let change = VersionChange::DeleteAlias {
-        alias: input.name.unwrap_or_default(),
-    };
+    let function = unqualified(cx, &input.function_name)?;
+    let change = VersionChange::DeleteAlias { alias: input.name };
     change_versions(cx, &function, change).await?;
     Ok(())
 }
@@ -87,16 +85,16 @@ pub(super) async fn get(
     cx: &Context,
     input: GetAliasRequest,
 ) -> Result<AliasConfiguration, ApiError> {
-    let function = unqualified(cx, input.function_name.as_deref())?;
+    let function = unqualified(cx, &input.function_name)?;
     let found = read(cx, &function).await?;
-    show(cx, &found, input.name.as_deref().unwrap_or_default())
+    show(cx, &found, &input.name)
 }
 
 pub(super) async fn list(
     cx: &Context,
     input: ListAliasesRequest,
 ) -> Result<ListAliasesResponse, ApiError> {
-    let function = unqualified(cx, input.function_name.as_deref())?;
+    let function = unqualified(cx, &input.function_name)?;
     let after = input.marker.as_deref().map(page::from_marker).transpose()?;
     let found = read(cx, &function).await?;
     let of = input.function_version;

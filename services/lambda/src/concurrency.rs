@@ -18,8 +18,8 @@ pub(super) async fn put(
     cx: &Context,
     input: PutFunctionConcurrencyRequest,
 ) -> Result<Concurrency, ApiError> {
-    let function = to_change(function_named(cx, input.function_name.as_deref(), None)?)?;
-    let reserved = input.reserved_concurrent_executions.map(unsigned);
+    let function = to_change(function_named(cx, &input.function_name, None)?)?;
+    let reserved = Some(unsigned(input.reserved_concurrent_executions));
     let changed = set(cx, &function, reserved).await?;
     Ok(Concurrency {
         reserved_concurrent_executions: shown(&changed),
@@ -30,7 +30,7 @@ pub(super) async fn delete(
     cx: &Context,
     input: DeleteFunctionConcurrencyRequest,
 ) -> Result<(), ApiError> {
-    let function = to_change(function_named(cx, input.function_name.as_deref(), None)?)?;
+    let function = to_change(function_named(cx, &input.function_name, None)?)?;
     set(cx, &function, None).await?;
     Ok(())
 }
@@ -39,7 +39,7 @@ pub(super) async fn get(
     cx: &Context,
     input: GetFunctionConcurrencyRequest,
 ) -> Result<GetFunctionConcurrencyResponse, ApiError> {
-    let function = unqualified(cx, input.function_name.as_deref())?;
+    let function = unqualified(cx, &input.function_name)?;
     let found = read(cx, &function).await?;
     Ok(GetFunctionConcurrencyResponse {
         reserved_concurrent_executions: shown(&found),

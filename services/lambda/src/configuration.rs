@@ -99,14 +99,13 @@ impl Kept {
 
 /// Returns the capacity provider of a function, as AWS shows it.
 fn provider(mut config: CapacityProviderConfig) -> Value {
-    if let Some(named) = &mut config.lambda_managed_instances_capacity_provider_config {
-        named
-            .execution_environment_memory_gib_per_vcpu
-            .get_or_insert(GIB_PER_VCPU);
-        named
-            .per_execution_environment_max_concurrency
-            .get_or_insert(CONCURRENCY_PER_ENVIRONMENT);
-    }
+    let named = &mut config.lambda_managed_instances_capacity_provider_config;
+    named
+        .execution_environment_memory_gib_per_vcpu
+        .get_or_insert(GIB_PER_VCPU);
+    named
+        .per_execution_environment_max_concurrency
+        .get_or_insert(CONCURRENCY_PER_ENVIRONMENT);
     json!(config)
 }
 
@@ -126,7 +125,7 @@ pub(super) fn of_create(input: CreateFunctionRequest) -> Result<FunctionConfig, 
     let wants_snapshots = together::wants_snapshots(input.snap_start.as_ref());
     tenant::check_shared(is_isolated && wants_snapshots, "SnapStart").map_err(api_error)?;
     let package_type = package_type(&input);
-    let mut config = FunctionConfig::with_defaults(input.role.unwrap_or_default());
+    let mut config = FunctionConfig::with_defaults(input.role);
     config.package_type = package_type;
     config.runtime = input.runtime;
     config.handler = input.handler;
@@ -348,7 +347,7 @@ fn at_most(value: i32, path: &str, most: u32) -> ApiError {
 }
 
 fn ephemeral_mib(storage: Option<EphemeralStorage>) -> Result<Option<u32>, ApiError> {
-    let Some(mib) = storage.and_then(|storage| storage.size) else {
+    let Some(mib) = storage.map(|storage| storage.size) else {
         return Ok(None);
     };
     if unsigned(mib) <= EPHEMERAL_STORAGE_MAX_MIB {

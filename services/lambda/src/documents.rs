@@ -152,7 +152,7 @@ fn snapshot(
         package_type: Some(package_type(config.package_type).to_owned()),
         architectures: Some(config.architectures.clone()),
         ephemeral_storage: Some(EphemeralStorage {
-            size: i32::try_from(config.ephemeral_storage_mib).ok(),
+            size: i32::try_from(config.ephemeral_storage_mib).unwrap_or(i32::MAX),
         }),
         runtime_version_config: config
             .runtime

@@ -53,11 +53,11 @@ pub(super) async fn update(
 
 async fn set(
     cx: &Context,
-    (name, qualifier): (Option<String>, Option<String>),
+    (name, qualifier): (String, Option<String>),
     members: EventInvokeMembers,
     is_update: bool,
 ) -> Result<FunctionEventInvokeConfig, ApiError> {
-    let function = function_named(cx, name.as_deref(), qualifier.as_deref())?;
+    let function = function_named(cx, &name, qualifier.as_deref())?;
     if let Some(destinations) = &members.destinations {
         check_destinations(cx, &function, destinations).await?;
     }
@@ -117,7 +117,7 @@ pub(super) async fn get(
     cx: &Context,
     input: GetFunctionEventInvokeConfigRequest,
 ) -> Result<FunctionEventInvokeConfig, ApiError> {
-    let name = input.function_name.as_deref();
+    let name = input.function_name.as_str();
     let function = function_named(cx, name, input.qualifier.as_deref())?;
     let found = read_or(cx, &function, &none(cx, &function)).await?;
     show(cx, &found, &function)
@@ -127,7 +127,7 @@ pub(super) async fn delete(
     cx: &Context,
     input: DeleteFunctionEventInvokeConfigRequest,
 ) -> Result<(), ApiError> {
-    let name = input.function_name.as_deref();
+    let name = input.function_name.as_str();
     let function = function_named(cx, name, input.qualifier.as_deref())?;
     let delete = AttachedChange::DeleteEventInvoke {
         qualifier: function.qualifier.clone(),
@@ -142,7 +142,7 @@ pub(super) async fn list(
     cx: &Context,
     input: ListFunctionEventInvokeConfigsRequest,
 ) -> Result<ListFunctionEventInvokeConfigsResponse, ApiError> {
-    let function = function_named(cx, input.function_name.as_deref(), None)?;
+    let function = function_named(cx, &input.function_name, None)?;
     let after = input.marker.as_deref().map(page::from_marker).transpose()?;
     let found = read_or(cx, &function, NO_FUNCTION).await?;
     let all = found.attached.event_invoke.iter();

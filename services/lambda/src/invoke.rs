@@ -113,7 +113,7 @@ pub(crate) async fn handle(
         caller: cx,
         // A service may invoke several functions for one request.
         request_id: &cx.uuid(),
-        function_name: input.function_name.as_deref().unwrap_or_default(),
+        function_name: input.function_name.as_str(),
         qualifier: input.qualifier.as_deref(),
         payload: input.payload.unwrap_or_default(),
         client_context: input.client_context.unwrap_or_default(),
@@ -163,9 +163,9 @@ pub(crate) async fn handle_async(
     let invocation = Invocation {
         caller: cx,
         request_id: &cx.asked.id,
-        function_name: input.function_name.as_deref().unwrap_or_default(),
+        function_name: input.function_name.as_str(),
         qualifier: None,
-        payload: input.invoke_args.unwrap_or_default(),
+        payload: input.invoke_args,
         client_context: String::new(),
         log_tail: false,
         tenant_id: None,

@@ -23,11 +23,11 @@ pub(super) async fn add(
     cx: &Context,
     input: AddLayerVersionPermissionRequest,
 ) -> Result<AddLayerVersionPermissionResponse, ApiError> {
-    let layer = own_layer(cx, "AddLayerVersionPermission", input.layer_name.as_deref())?;
+    let layer = own_layer(cx, "AddLayerVersionPermission", &input.layer_name)?;
     let version = version_number(input.version_number)?;
-    let id = input.statement_id.unwrap_or_default();
+    let id = input.statement_id;
     let statement = LayerStatement {
-        principal: input.principal.unwrap_or_default(),
+        principal: input.principal,
         organization: input.organization_id,
     };
     let expected = input.revision_id.as_deref();
@@ -48,7 +48,7 @@ pub(super) async fn get(
     cx: &Context,
     input: GetLayerVersionPolicyRequest,
 ) -> Result<GetLayerVersionPolicyResponse, ApiError> {
-    let layer = own_layer(cx, "GetLayerVersionPolicy", input.layer_name.as_deref())?;
+    let layer = own_layer(cx, "GetLayerVersionPolicy", &input.layer_name)?;
     let version = version_number(input.version_number)?;
     let found = read(cx, &layer, version).await;
     let found = found.map_err(|error| match error.code() {
@@ -84,13 +84,9 @@ pub(super) async fn remove(
     cx: &Context,
     input: RemoveLayerVersionPermissionRequest,
 ) -> Result<(), ApiError> {
-    let layer = own_layer(
-        cx,
-        "RemoveLayerVersionPermission",
-        input.layer_name.as_deref(),
-    )?;
+    let layer = own_layer(cx, "RemoveLayerVersionPermission", &input.layer_name)?;
     let version = version_number(input.version_number)?;
-    let id = input.statement_id.unwrap_or_default();
+    let id = input.statement_id;
     let expected = input.revision_id.as_deref();
     change(cx, layer, version, |found, next| {
         found.revoke(&id, expected, next)

@@ -33,8 +33,8 @@ pub(super) async fn publish(
     cx: &Context,
     input: PublishLayerVersionRequest,
 ) -> Result<GetLayerVersionResponse, ApiError> {
-    let layer = own_layer(cx, "PublishLayerVersion", input.layer_name.as_deref())?;
-    let archive = archive_of(input.content.unwrap_or_default())?;
+    let layer = own_layer(cx, "PublishLayerVersion", &input.layer_name)?;
+    let archive = archive_of(input.content)?;
     let content = archive.take(cx, true).await?;
     let description = LayerDescription {
         text: input.description.unwrap_or_default(),
@@ -93,7 +93,7 @@ pub(super) async fn get(
     cx: &Context,
     input: GetLayerVersionRequest,
 ) -> Result<GetLayerVersionResponse, ApiError> {
-    let layer = named(cx, input.layer_name.as_deref())?;
+    let layer = named(cx, &input.layer_name)?;
     let version = version_number(input.version_number)?;
     shown(cx, layer, version).await
 }
@@ -102,14 +102,19 @@ pub(super) async fn get_by_arn(
     cx: &Context,
     input: GetLayerVersionByArnRequest,
 ) -> Result<GetLayerVersionResponse, ApiError> {
-    let layer = by_arn(input.arn.as_deref().unwrap_or_default())?;
+    let layer = by_arn(&input.arn)?;
     if *layer.region != *cx.region {
         return Err(ApiError::new(
             codes::RESOURCE_NOT_FOUND,
             "The resource you requested does not exist.",
         ));
     }
-    let version = version_number(layer.version.and_then(|n| i64::try_from(n).ok()))?;
+    let version = version_number(
+        layer
+            .version
+            .and_then(|n| i64::try_from(n).ok())
+            .unwrap_or(0),
+    )?;
     shown(cx, layer, version).await
 }
 
@@ -140,7 +145,7 @@ fn document(cx: &Context, version: &LayerVersion) -> GetLayerVersionResponse {
 }
 
 pub(super) async fn delete(cx: &Context, input: DeleteLayerVersionRequest) -> Result<(), ApiError> {
-    let layer = own_layer(cx, "DeleteLayerVersion", input.layer_name.as_deref())?;
+    let layer = own_layer(cx, "DeleteLayerVersion", &input.layer_name)?;
     let version = version_number(input.version_number)?;
     // Functions that name the version keep it. A version that does not exist counts as deleted.
     let cx = &cx.in_account(&layer.account);
@@ -154,7 +159,7 @@ pub(super) async fn list_versions(
     cx: &Context,
     input: ListLayerVersionsRequest,
 ) -> Result<ListLayerVersionsResponse, ApiError> {
-    let layer = own_layer(cx, "ListLayerVersions", input.layer_name.as_deref())?;
+    let layer = own_layer(cx, "ListLayerVersions", &input.layer_name)?;
     let filter = LayerFilter {
         runtime: input.compatible_runtime,
         architecture: input.compatible_architecture,
@@ -262,8 +267,8 @@ pub(super) async fn list(
 }
 
 /// Returns the layer that a request names, by name or ARN.
-fn named(cx: &Context, name: Option<&str>) -> Result<LayerArn, ApiError> {
-    let text = name.unwrap_or_default();
+fn named(cx: &Context, name: &str) -> Result<LayerArn, ApiError> {
+    let text = name;
     if let Ok(name) = text.parse::<LayerName>() {
         return Ok(LayerArn {
             region: cx.region.to_string(),
@@ -291,11 +296,7 @@ fn by_arn(text: &str) -> Result<LayerArn, ApiError> {
 }
 
 /// Returns the caller's own layer that a request names.
-pub(super) fn own_layer(
-    cx: &Context,
-    action: &str,
-    name: Option<&str>,
-) -> Result<LayerArn, ApiError> {
+pub(super) fn own_layer(cx: &Context, action: &str, name: &str) -> Result<LayerArn, ApiError> {
     let layer = named(cx, name)?;
     if layer.account == *cx.account() {
         Ok(layer)
@@ -358,8 +359,8 @@ fn check_foreign(caller: &Caller, region: &str, layers: &[String]) -> Result<(),
     foreign.map_or(Ok(()), |arn| Err(denied(caller, GET, &arn)))
 }
 
-pub(super) fn version_number(asked: Option<i64>) -> Result<u64, ApiError> {
-    let number = asked.and_then(|n| u64::try_from(n).ok()).filter(|n| *n > 0);
+pub(super) fn version_number(asked: i64) -> Result<u64, ApiError> {
+    let number = u64::try_from(asked).ok().filter(|n| *n > 0);
     number.ok_or_else(|| {
         ApiError::new(
             codes::INVALID_PARAMETER_VALUE,

@@ -44,7 +44,6 @@ mod runtime_config;
 mod scaling;
 mod signature;
 mod signing;
-mod tags;
 #[cfg(test)]
 #[path = "../../../gateway/routing/src/testing.rs"]
 mod testing;
@@ -207,12 +206,14 @@ fn of_resources(service: Service) -> Service {
         .on(signing::list_functions)
         .on(layers::list_versions)
         .on(layers::list)
-        .on(tags::list)
+        .on_tags(
+            &["TagResource", "UntagResource", "ListTags"],
+            resources::TAGS,
+            |cx, request| Box::pin(resources::tags(cx, request)),
+        )
         .on(layers::publish)
         .on(signing::put_function)
         .on(layer_policy::remove)
-        .on(tags::tag)
-        .on(tags::untag)
         .on(providers::update)
         .on(signing::update)
         .on(mappings::update)

@@ -5,6 +5,7 @@ use crate::codes;
 use crate::control::read;
 use crate::names::function_named;
 use crate::part::lambda;
+use crate::resources::TAGS;
 use crate::{
     CreateEventSourceMappingRequest, DeleteEventSourceMappingRequest,
     EventSourceMappingConfiguration, EventSourceMappingMetricsConfig, FilterCriteria,
@@ -26,7 +27,7 @@ use super::attached::check_shared;
 use super::errors::{api_error, of_kit};
 use super::event_invoke::check_failures;
 use super::resources::{self, find};
-use super::{page, queue_check, tags};
+use super::{page, queue_check};
 
 /// The maximum number of items on a page: "returns a maximum of 100 items in each response, even if
 /// you set the number higher".
@@ -83,7 +84,7 @@ pub(super) async fn create(
         input,
         members: sent,
     } = sent;
-    let function_name = input.function_name.as_deref();
+    let function_name = Some(input.function_name.as_str());
     let mut members = MappingMembers {
         function: function(cx, function_name)?,
         source_arn: input.event_source_arn,
@@ -96,8 +97,7 @@ pub(super) async fn create(
     members.check_new().map_err(api_error)?;
     check_function(cx, function_name).await?;
     check_source(cx, function_name, members.source_arn.as_deref()).await?;
-    let tags = input.tags.unwrap_or_default();
-    tags::check_count(tags.len())?;
+    let tags = TAGS.create(input.tags)?;
     let name = check_target(cx, &members).await?;
     let name = name.ok_or_else(no_function)?;
     check_failures(cx, &name, &members.members).await?;
@@ -168,7 +168,7 @@ pub(super) async fn update(
         members: resources::kept(&sent, &KEPT),
     };
     members.check_said().map_err(api_error)?;
-    let id = input.uuid.unwrap_or_default();
+    let id = input.uuid;
     if members.function.is_some() || members.depends_on_source() {
         let before = find::<Mapping>(cx, &id).await?.ok_or_else(not_found)?.value;
         members
@@ -204,7 +204,7 @@ pub(super) async fn delete(
     cx: &Context,
     input: DeleteEventSourceMappingRequest,
 ) -> Result<EventSourceMappingConfiguration, ApiError> {
-    let id = input.uuid.unwrap_or_default();
+    let id = input.uuid;
     for mut plan in cx.attempts() {
         let found = find::<Mapping>(cx, &id).await?.ok_or_else(not_found)?;
         let now = UnixMs(cx.platform.unix_ms());
@@ -254,7 +254,7 @@ pub(super) async fn get(
     cx: &Context,
     input: GetEventSourceMappingRequest,
 ) -> Result<EventSourceMappingConfiguration, ApiError> {
-    let found = find::<Mapping>(cx, &input.uuid.unwrap_or_default()).await?;
+    let found = find::<Mapping>(cx, &input.uuid).await?;
     let mapping = found.ok_or_else(not_found)?.value;
     // A stream's mapping shows the result of its last batches.
     let own = Progress::name(&mapping.id, "");
@@ -339,7 +339,7 @@ type Target = Option<(FunctionName, Option<Qualifier>)>;
 
 fn function(cx: &Context, name: Option<&str>) -> Result<Target, ApiError> {
     let Some(name) = name else { return Ok(None) };
-    let function = function_named(cx, Some(name), None)?;
+    let function = function_named(cx, name, None)?;
     Ok(Some((function.name, function.qualifier)))
 }
 
@@ -347,7 +347,7 @@ fn function(cx: &Context, name: Option<&str>) -> Result<Target, ApiError> {
 /// events.
 async fn check_function(cx: &Context, name: Option<&str>) -> Result<(), ApiError> {
     let Some(name) = name else { return Ok(()) };
-    let function = function_named(cx, Some(name), None)?;
+    let function = function_named(cx, name, None)?;
     check_shared(cx, &function, "Event source mapping").await
 }
 
@@ -366,7 +366,9 @@ async fn check_source(
     name: Option<&str>,
     source: Option<&str>,
 ) -> Result<(), ApiError> {
-    let Some(source) = source else { return Ok(()) };
+    let (Some(name), Some(source)) = (name, source) else {
+        return Ok(());
+    };
     let function = function_named(cx, name, None)?;
     match Arn::parts(source).service {
         "sqs" => queue_check::check_queue(cx, &function, source).await,

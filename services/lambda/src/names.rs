@@ -12,15 +12,10 @@ use crate::errors::api_error;
 /// caller may use a function of another account.
 pub(crate) fn function_named(
     cx: &Context,
-    name: Option<&str>,
+    name: &str,
     qualifier: Option<&str>,
 ) -> Result<FunctionRef, ApiError> {
-    resolve(
-        cx.account(),
-        &cx.region,
-        name.unwrap_or_default(),
-        qualifier,
-    )
+    resolve(cx.account(), &cx.region, name, qualifier)
 }
 
 /// Returns a function of any account. `account` is the account of a name without one.
@@ -38,7 +33,7 @@ pub(crate) fn resolve(
 }
 
 /// Returns the function for an operation without qualifiers. `$LATEST` is the function itself.
-pub(crate) fn unqualified(cx: &Context, name: Option<&str>) -> Result<FunctionRef, ApiError> {
+pub(crate) fn unqualified(cx: &Context, name: &str) -> Result<FunctionRef, ApiError> {
     without_qualifier(function_named(cx, name, None)?)
 }
 

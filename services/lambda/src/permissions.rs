@@ -28,7 +28,7 @@ pub(super) async fn add(
     cx: &Context,
     input: AddPermissionRequest,
 ) -> Result<AddPermissionResponse, ApiError> {
-    let name = input.function_name.as_deref();
+    let name = input.function_name.as_str();
     let function = function_named(cx, name, input.qualifier.as_deref())?;
     if function.qualifier == Some(Qualifier::Version(Version::Latest)) {
         return Err(ApiError::new(
@@ -36,11 +36,11 @@ pub(super) async fn add(
             "We currently do not support adding policies for $LATEST.",
         ));
     }
-    let sid = input.statement_id.unwrap_or_default();
+    let sid = input.statement_id;
     let permission = Permission {
         statement_id: sid.clone(),
-        action: input.action.unwrap_or_default(),
-        principal: input.principal.unwrap_or_default(),
+        action: input.action,
+        principal: input.principal,
         source_arn: input.source_arn,
         source_account: input.source_account,
         principal_org_id: input.principal_org_id,
@@ -73,11 +73,11 @@ pub(super) async fn add(
 }
 
 pub(super) async fn remove(cx: &Context, input: RemovePermissionRequest) -> Result<(), ApiError> {
-    let name = input.function_name.as_deref();
+    let name = input.function_name.as_str();
     let function = function_named(cx, name, input.qualifier.as_deref())?;
     let removed = AttachedChange::Revoke {
         qualifier: policy_key(&function),
-        sid: input.statement_id.unwrap_or_default(),
+        sid: input.statement_id,
         revision_id: input.revision_id,
     };
     // A missing function has its own error. A missing version or alias has the same error as
@@ -105,7 +105,7 @@ pub(super) async fn get(
     cx: &Context,
     input: GetPolicyRequest,
 ) -> Result<GetPolicyResponse, ApiError> {
-    let name = input.function_name.as_deref();
+    let name = input.function_name.as_str();
     let function = function_named(cx, name, input.qualifier.as_deref())?;
     let found = read_or(cx, &function, NOT_FOUND).await?;
     let (policy, revision_id) = shown(&found, &function)?;
@@ -119,7 +119,7 @@ pub(super) async fn get_document(
     cx: &Context,
     input: GetResourcePolicyRequest,
 ) -> Result<GetResourcePolicyResponse, ApiError> {
-    let function = resource(cx, input.resource_arn.as_deref())?;
+    let function = resource(cx, &input.resource_arn)?;
     let found = read_or(cx, &function, NOT_FOUND).await?;
     let (policy, revision_id) = shown(&found, &function)?;
     Ok(GetResourcePolicyResponse {
@@ -132,8 +132,8 @@ pub(super) async fn put_document(
     cx: &Context,
     input: PutResourcePolicyRequest,
 ) -> Result<PutResourcePolicyResponse, ApiError> {
-    let function = resource(cx, input.resource_arn.as_deref())?;
-    let text = input.policy.unwrap_or_default();
+    let function = resource(cx, &input.resource_arn)?;
+    let text = input.policy;
     let policy = Policy::parse(&text, &function.arn(&cx.region)).map_err(api_error)?;
     let replaced = AttachedChange::SetPolicy {
         qualifier: function.qualifier.clone(),
@@ -153,7 +153,7 @@ pub(super) async fn delete_document(
     cx: &Context,
     input: DeleteResourcePolicyRequest,
 ) -> Result<(), ApiError> {
-    let function = resource(cx, input.resource_arn.as_deref())?;
+    let function = resource(cx, &input.resource_arn)?;
     let removed = AttachedChange::SetPolicy {
         qualifier: function.qualifier.clone(),
         policy: None,
@@ -165,8 +165,8 @@ pub(super) async fn delete_document(
 }
 
 /// Returns the function that an ARN names, with its version or alias.
-fn resource(cx: &Context, arn: Option<&str>) -> Result<FunctionRef, ApiError> {
-    if arn.is_some_and(|arn| Arn::parts(arn).typed().0 == "runtime") {
+fn resource(cx: &Context, arn: &str) -> Result<FunctionRef, ApiError> {
+    if Arn::parts(arn).typed().0 == "runtime" {
         return Err(unsupported("resource policies of runtimes"));
     }
     let function = function_named(cx, arn, None)?;

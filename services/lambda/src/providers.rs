@@ -6,6 +6,7 @@
 use crate::codes;
 use crate::control::unexpected;
 use crate::part::lambda;
+use crate::resources::TAGS;
 use crate::{
     CapacityProvider as Document, CreateCapacityProviderRequest, CreateCapacityProviderResponse,
     DeleteCapacityProviderRequest, DeleteCapacityProviderResponse,
@@ -26,7 +27,7 @@ use hearth_kit::{Context, Found, New, Plan, Sent, too_many_writers};
 
 use super::errors::{api_error, of_kit};
 use super::resources::{self, Named, find, with_documents};
-use super::{documents, page, tags};
+use super::{documents, page};
 
 /// The state of every provider that there is.
 const ACTIVE: &str = "Active";
@@ -41,11 +42,10 @@ pub(super) async fn create(
         input,
         members: sent,
     } = sent;
-    let tags = input.tags.unwrap_or_default();
-    tags::check_count(tags.len())?;
+    let tags = TAGS.create(input.tags)?;
     let members = resources::kept(&sent, &KEPT);
     check_selector(&members).map_err(api_error)?;
-    let name = name(cx, input.capacity_provider_name.as_deref())?;
+    let name = name(cx, &input.capacity_provider_name)?;
     let now = UnixMs(cx.platform.unix_ms());
     let provider = CapacityProvider::new(&name, &members, now).map_err(api_error)?;
     for mut plan in cx.attempts() {
@@ -97,7 +97,7 @@ pub(super) async fn update(
     // Members that are not in this request were checked when they were sent.
     let members = resources::kept(&sent, &updated);
     check_selector(&members).map_err(api_error)?;
-    let name = name(cx, input.capacity_provider_name.as_deref())?;
+    let name = name(cx, &input.capacity_provider_name)?;
     let account = cx.account();
     for mut plan in cx.attempts() {
         let mut found = provider(cx, &name).await?;
@@ -165,7 +165,7 @@ pub(super) async fn get(
     cx: &Context,
     input: GetCapacityProviderRequest,
 ) -> Result<GetCapacityProviderResponse, ApiError> {
-    let name = name(cx, input.capacity_provider_name.as_deref())?;
+    let name = name(cx, &input.capacity_provider_name)?;
     let found = provider(cx, &name).await?;
     Ok(GetCapacityProviderResponse {
         capacity_provider: Some(document(cx, &found.value, ACTIVE)),
@@ -177,8 +177,8 @@ pub(super) async fn delete(
     cx: &Context,
     input: DeleteCapacityProviderRequest,
 ) -> Result<DeleteCapacityProviderResponse, ApiError> {
-    let asked = input.capacity_provider_name.unwrap_or_default();
-    let name = name(cx, Some(&asked))?;
+    let asked = input.capacity_provider_name;
+    let name = name(cx, &asked)?;
     let account = cx.account();
     let arn = provider_arn(&cx.region, account, &name);
     for mut plan in cx.attempts() {
@@ -243,8 +243,8 @@ pub(super) async fn list_versions(
     cx: &Context,
     input: ListFunctionVersionsByCapacityProviderRequest,
 ) -> Result<ListFunctionVersionsByCapacityProviderResponse, ApiError> {
-    let asked = input.capacity_provider_name.unwrap_or_default();
-    let name = name(cx, Some(&asked))?;
+    let asked = input.capacity_provider_name;
+    let name = name(cx, &asked)?;
     let (region, account) = (&cx.region, cx.account());
     let found = provider(cx, &name).await;
     found.map_err(|error| as_asked(error, &asked))?;
@@ -285,8 +285,7 @@ fn after(marker: &str) -> Result<(FunctionName, Version), ApiError> {
 }
 
 /// Returns the provider's name from a request, which has the name itself or an ARN of this account.
-fn name(cx: &Context, asked: Option<&str>) -> Result<String, ApiError> {
-    let asked = asked.unwrap_or_default();
+fn name(cx: &Context, asked: &str) -> Result<String, ApiError> {
     if !asked.starts_with("arn:") {
         return Ok(asked.to_owned());
     }

@@ -27,10 +27,10 @@ pub(super) async fn put(
     cx: &Context,
     input: PutProvisionedConcurrencyConfigRequest,
 ) -> Result<PutProvisionedConcurrencyConfigResponse, ApiError> {
-    let names = (input.function_name.as_deref(), input.qualifier.as_deref());
+    let names = (input.function_name.as_str(), input.qualifier.as_str());
     let (function, qualifier) = qualified(cx, names)?;
     check_shared(cx, &function, "Provisioned concurrency").await?;
-    let requested = input.provisioned_concurrent_executions.map_or(0, unsigned);
+    let requested = unsigned(input.provisioned_concurrent_executions);
     let change = VersionChange::PutProvisioned {
         qualifier: qualifier.clone(),
         requested,
@@ -54,7 +54,7 @@ pub(super) async fn delete(
     cx: &Context,
     input: DeleteProvisionedConcurrencyConfigRequest,
 ) -> Result<(), ApiError> {
-    let names = (input.function_name.as_deref(), input.qualifier.as_deref());
+    let names = (input.function_name.as_str(), input.qualifier.as_str());
     let (function, qualifier) = qualified(cx, names)?;
     check_published(&qualifier)?;
     let change = VersionChange::DeleteProvisioned { qualifier };
@@ -66,7 +66,7 @@ pub(super) async fn get(
     cx: &Context,
     input: GetProvisionedConcurrencyConfigRequest,
 ) -> Result<GetProvisionedConcurrencyConfigResponse, ApiError> {
-    let names = (input.function_name.as_deref(), input.qualifier.as_deref());
+    let names = (input.function_name.as_str(), input.qualifier.as_str());
     let (function, qualifier) = qualified(cx, names)?;
     check_published(&qualifier)?;
     let (found, status) = provisioned(cx, &function).await?;
@@ -97,7 +97,7 @@ pub(super) async fn list(
     cx: &Context,
     input: ListProvisionedConcurrencyConfigsRequest,
 ) -> Result<ListProvisionedConcurrencyConfigsResponse, ApiError> {
-    let function = unqualified(cx, input.function_name.as_deref())?;
+    let function = unqualified(cx, &input.function_name)?;
     let after = input.marker.as_deref().map(page::from_marker).transpose()?;
     let (found, status) = provisioned(cx, &function).await?;
     let wanted = page::after(found.provisioned.iter(), after);
@@ -115,9 +115,9 @@ pub(super) async fn list(
 /// Returns the function with the version or alias that the request names.
 fn qualified(
     cx: &Context,
-    (name, qualifier): (Option<&str>, Option<&str>),
+    (name, qualifier): (&str, &str),
 ) -> Result<(FunctionRef, Qualifier), ApiError> {
-    let named = function_named(cx, name, qualifier)?;
+    let named = function_named(cx, name, Some(qualifier))?;
     let latest = Qualifier::Version(Version::Latest);
     let qualifier = named.qualifier.clone().unwrap_or(latest);
     Ok((named, qualifier))

@@ -1,6 +1,7 @@
 //! Documents that an account has beside functions: code signing configurations, event source
 //! mappings, capacity providers and layers. This module has the steps that their handlers share.
 
+use crate::names::{function_named, owned};
 use crate::part::lambda;
 use hearth_core::Arn;
 use std::collections::BTreeMap;
@@ -10,13 +11,18 @@ use hearth_aws_protocol::ApiError;
 use hearth_core::control::{ControlReply, ControlRequest};
 use hearth_core::function::State;
 use hearth_core::ids::{AccountId, Version};
-use hearth_core::mapping::Members;
+use hearth_core::mapping::{Mapping, Members};
 use hearth_core::name::FunctionName;
-use hearth_kit::{Context, Found, New, Plan, Stored, too_many_writers};
+use hearth_core::provider::CapacityProvider;
+use hearth_core::signing::SigningConfig;
+use hearth_kit::{
+    Context, Found, New, Plan, Stored, TagChange, TagError, TagRequest, TagRules, Tags,
+    too_many_writers,
+};
 use serde_json::{Map, Value};
 
 use super::errors::{api_error, of_kit};
-use crate::control::unexpected;
+use crate::control::{control, read, unexpected};
 
 /// Reads a document.
 pub(super) async fn find<T: Stored>(
@@ -145,4 +151,81 @@ pub(super) fn named(cx: &Context, arn: &str) -> Option<Named> {
         "capacity-provider" => Some(Named::Provider(id.to_owned())),
         _ => None,
     }
+}
+
+pub(crate) const TAGS: TagRules = TagRules::new(|error| match error {
+    TagError::TooMany => ApiError::new(
+        codes::INVALID_PARAMETER_VALUE,
+        "Number of tags exceeds resource tag limit.",
+    ),
+    _ => ApiError::new(codes::INVALID_PARAMETER_VALUE, error.to_string()),
+});
+
+/// Changes or lists the tags of a function, or of a resource that is a document.
+pub(crate) async fn tags(cx: &Context, request: TagRequest) -> Result<Tags, ApiError> {
+    let kind = request.resource.split(':').nth(5);
+    if kind.is_none_or(|kind| kind == "function") {
+        return function_tags(cx, &request).await;
+    }
+    let named = named(cx, &request.resource).ok_or_else(no_resource)?;
+    reject_empty(&request)?;
+    match named {
+        Named::Signing(id) => document_tags::<SigningConfig>(cx, &id, &request).await,
+        Named::Mapping(id) => document_tags::<Mapping>(cx, &id, &request).await,
+        Named::Provider(name) => document_tags::<CapacityProvider>(cx, &name, &request).await,
+    }
+}
+
+async fn document_tags<T: Stored + Sync>(
+    cx: &Context,
+    name: &str,
+    request: &TagRequest,
+) -> Result<Tags, ApiError> {
+    let found: Found<T> = match request.change {
+        Some(_) => {
+            change(cx, name, no_resource, |found| {
+                request.apply(&mut found.tags)
+            })
+            .await?
+        }
+        None => find(cx, name).await?.ok_or_else(no_resource)?,
+    };
+    Ok(found.tags)
+}
+
+async fn function_tags(cx: &Context, request: &TagRequest) -> Result<Tags, ApiError> {
+    let function = function_named(cx, &request.resource, None)?;
+    if function.qualifier.is_some() {
+        let text = "Tags on function aliases and versions are not supported. Please specify a function ARN.";
+        return Err(ApiError::new(codes::INVALID_PARAMETER_VALUE, text));
+    }
+    if request.change.is_none() {
+        return Ok(read(cx, &function).await?.tags);
+    }
+    reject_empty(request)?;
+    let ((account, name), (set, remove)) = (owned(&function), request.set_and_remove()?);
+    let change = ControlRequest::TagFunction {
+        account,
+        name,
+        set,
+        remove,
+    };
+    control(cx, &change, &function).await?;
+    Ok(Tags::new())
+}
+
+fn reject_empty(request: &TagRequest) -> Result<(), ApiError> {
+    if request.change == Some(TagChange::Set(Vec::new())) {
+        let text = "An error occurred and the request cannot be processed.";
+        return Err(ApiError::new(codes::INVALID_PARAMETER_VALUE, text));
+    }
+    Ok(())
+}
+
+/// Returns the 404 of the tag operations, which has one text for all kinds of resources.
+fn no_resource() -> ApiError {
+    ApiError::new(
+        codes::RESOURCE_NOT_FOUND,
+        "The resource you requested does not exist.",
+    )
 }

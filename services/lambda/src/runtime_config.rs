@@ -28,8 +28,8 @@ pub(super) async fn put_recursion(
     cx: &Context,
     input: PutFunctionRecursionConfigRequest,
 ) -> Result<PutFunctionRecursionConfigResponse, ApiError> {
-    let function = unqualified(cx, input.function_name.as_deref())?;
-    let allow = input.recursive_loop.as_deref() == Some("Allow");
+    let function = unqualified(cx, &input.function_name)?;
+    let allow = input.recursive_loop == "Allow";
     let changed = change(cx, &function, AttachedChange::SetRecursion { allow }).await?;
     Ok(PutFunctionRecursionConfigResponse {
         recursive_loop: Some(recursion(&changed)),
@@ -40,7 +40,7 @@ pub(super) async fn get_recursion(
     cx: &Context,
     input: GetFunctionRecursionConfigRequest,
 ) -> Result<GetFunctionRecursionConfigResponse, ApiError> {
-    let function = unqualified(cx, input.function_name.as_deref())?;
+    let function = unqualified(cx, &input.function_name)?;
     let found = read(cx, &function).await?;
     Ok(GetFunctionRecursionConfigResponse {
         recursive_loop: Some(recursion(&found)),
@@ -59,12 +59,12 @@ pub(super) async fn put_management(
     cx: &Context,
     input: PutRuntimeManagementConfigRequest,
 ) -> Result<PutRuntimeManagementConfigResponse, ApiError> {
-    let name = input.function_name.as_deref();
+    let name = input.function_name.as_str();
     let function = function_named(cx, name, input.qualifier.as_deref())?;
     check_version(&function)?;
     let found = found(cx, &function).await?;
     let management = RuntimeManagement {
-        update_on: input.update_runtime_on.unwrap_or_default(),
+        update_on: input.update_runtime_on,
         runtime_version_arn: input.runtime_version_arn,
     };
     check_management(&found, &management, &cx.region)?;
@@ -85,7 +85,7 @@ pub(super) async fn get_management(
     cx: &Context,
     input: GetRuntimeManagementConfigRequest,
 ) -> Result<GetRuntimeManagementConfigResponse, ApiError> {
-    let name = input.function_name.as_deref();
+    let name = input.function_name.as_str();
     let function = function_named(cx, name, input.qualifier.as_deref())?;
     check_version(&function)?;
     let found = found(cx, &function).await?;

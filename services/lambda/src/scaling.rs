@@ -26,7 +26,7 @@ pub(super) async fn put(
     cx: &Context,
     input: PutFunctionScalingConfigRequest,
 ) -> Result<PutFunctionScalingConfigResponse, ApiError> {
-    let names = (input.function_name.as_deref(), input.qualifier.as_deref());
+    let names = (input.function_name.as_str(), input.qualifier.as_str());
     let (function, version) = named(cx, names)?;
     let scaling = input.function_scaling_config.map(|config| Scaling {
         min: config.min_execution_environments.map(unsigned),
@@ -48,7 +48,7 @@ pub(super) async fn get(
     cx: &Context,
     input: GetFunctionScalingConfigRequest,
 ) -> Result<GetFunctionScalingConfigResponse, ApiError> {
-    let names = (input.function_name.as_deref(), input.qualifier.as_deref());
+    let names = (input.function_name.as_str(), input.qualifier.as_str());
     let (function, version) = named(cx, names)?;
     let (found, status) = provisioned(cx, &function).await?;
     check_provider(&found)?;
@@ -68,12 +68,8 @@ pub(super) async fn get(
 }
 
 /// Returns the function, and the number of the version that the request names.
-fn named(
-    cx: &Context,
-    (name, qualifier): (Option<&str>, Option<&str>),
-) -> Result<(FunctionRef, u64), ApiError> {
+fn named(cx: &Context, (name, qualifier): (&str, &str)) -> Result<(FunctionRef, u64), ApiError> {
     let function = unqualified(cx, name)?;
-    let qualifier = qualifier.unwrap_or_default();
     match qualifier.parse() {
         Ok(Qualifier::Version(Version::Number(version))) => Ok((function, version)),
         // This includes `$LATEST.PUBLISHED`, which no function has here.

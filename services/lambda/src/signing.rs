@@ -4,6 +4,7 @@
 use crate::codes;
 use crate::control::read;
 use crate::names::unqualified;
+use crate::resources::TAGS;
 use crate::{
     AllowedPublishers, CodeSigningConfig, CodeSigningPolicies, CreateCodeSigningConfigRequest,
     CreateCodeSigningConfigResponse, DeleteCodeSigningConfigRequest,
@@ -25,7 +26,7 @@ use hearth_kit::{Context, Found, Plan, too_many_writers};
 
 use super::errors::{api_error, of_kit};
 use super::resources::{self, Named, find};
-use super::{attached, documents, page, tags};
+use super::{attached, documents, page};
 
 pub(super) async fn create(
     cx: &Context,
@@ -33,11 +34,10 @@ pub(super) async fn create(
 ) -> Result<CreateCodeSigningConfigResponse, ApiError> {
     let members = members(
         input.description,
-        input.allowed_publishers,
+        Some(input.allowed_publishers),
         input.code_signing_policies,
     );
-    let tags = input.tags.unwrap_or_default();
-    tags::check_count(tags.len())?;
+    let tags = TAGS.create(input.tags)?;
     let config = SigningConfig::new(&cx.uuid(), &members, UnixMs(cx.platform.unix_ms()));
     resources::store(cx, &config.id, &config, &tags).await?;
     Ok(CreateCodeSigningConfigResponse {
@@ -49,7 +49,7 @@ pub(super) async fn update(
     cx: &Context,
     input: UpdateCodeSigningConfigRequest,
 ) -> Result<UpdateCodeSigningConfigResponse, ApiError> {
-    let arn = input.code_signing_config_arn.unwrap_or_default();
+    let arn = input.code_signing_config_arn;
     let id = id(cx, &arn)?;
     let members = members(
         input.description,
@@ -71,7 +71,7 @@ pub(super) async fn get(
     cx: &Context,
     input: GetCodeSigningConfigRequest,
 ) -> Result<GetCodeSigningConfigResponse, ApiError> {
-    let arn = input.code_signing_config_arn.unwrap_or_default();
+    let arn = input.code_signing_config_arn;
     let found = config(cx, &arn).await?;
     Ok(GetCodeSigningConfigResponse {
         code_signing_config: Some(document(cx, found.value)),
@@ -83,7 +83,7 @@ pub(super) async fn delete(
     cx: &Context,
     input: DeleteCodeSigningConfigRequest,
 ) -> Result<(), ApiError> {
-    let arn = input.code_signing_config_arn.unwrap_or_default();
+    let arn = input.code_signing_config_arn;
     let account = cx.account();
     for mut plan in cx.attempts() {
         let found = config(cx, &arn).await?;
@@ -127,7 +127,7 @@ pub(super) async fn list_functions(
     cx: &Context,
     input: ListFunctionsByCodeSigningConfigRequest,
 ) -> Result<ListFunctionsByCodeSigningConfigResponse, ApiError> {
-    let arn = input.code_signing_config_arn.unwrap_or_default();
+    let arn = input.code_signing_config_arn;
     let (region, account) = (&cx.region, cx.account());
     let own = signing_arn(region, account, &config(cx, &arn).await?.value.id);
     let after = input.marker.as_deref().map(page::from_marker).transpose()?;
@@ -150,11 +150,11 @@ pub(super) async fn put_function(
     cx: &Context,
     input: PutFunctionCodeSigningConfigRequest,
 ) -> Result<PutFunctionCodeSigningConfigResponse, ApiError> {
-    let arn = input.code_signing_config_arn.unwrap_or_default();
+    let arn = input.code_signing_config_arn;
     let mut plan = cx.plan();
     // The configuration is looked for before the function is.
     require(cx, &arn, &mut plan).await?;
-    let function = of_archives(cx, input.function_name.as_deref()).await?.0;
+    let function = of_archives(cx, &input.function_name).await?.0;
     let set = AttachedChange::SetCodeSigning { arn: Some(arn) };
     let changed = attached::change_with(cx, &function, set, plan).await?;
     Ok(PutFunctionCodeSigningConfigResponse {
@@ -206,7 +206,7 @@ pub(super) async fn get_function(
     cx: &Context,
     input: GetFunctionCodeSigningConfigRequest,
 ) -> Result<GetFunctionCodeSigningConfigResponse, ApiError> {
-    let (_, found) = of_archives(cx, input.function_name.as_deref()).await?;
+    let (_, found) = of_archives(cx, &input.function_name).await?;
     // For a function without a configuration, the answer is an empty document.
     let arn = found.attached.code_signing;
     Ok(GetFunctionCodeSigningConfigResponse {
@@ -219,17 +219,14 @@ pub(super) async fn delete_function(
     cx: &Context,
     input: DeleteFunctionCodeSigningConfigRequest,
 ) -> Result<(), ApiError> {
-    let function = of_archives(cx, input.function_name.as_deref()).await?.0;
+    let function = of_archives(cx, &input.function_name).await?.0;
     let unset = AttachedChange::SetCodeSigning { arn: None };
     attached::change(cx, &function, unset).await?;
     Ok(())
 }
 
 /// Returns the function, and refuses functions of container images.
-async fn of_archives(
-    cx: &Context,
-    name: Option<&str>,
-) -> Result<(FunctionRef, Function), ApiError> {
+async fn of_archives(cx: &Context, name: &str) -> Result<(FunctionRef, Function), ApiError> {
     let function = unqualified(cx, name)?;
     let found = read(cx, &function).await?;
     match found.latest.config.package_type {
@@ -272,7 +269,7 @@ fn members(
     let policy = policies.and_then(|p| p.untrusted_artifact_on_deployment);
     SigningMembers {
         description,
-        publishers: publishers.and_then(|p| p.signing_profile_version_arns),
+        publishers: publishers.map(|p| p.signing_profile_version_arns),
         enforces: policy.map(|policy| policy == "Enforce"),
     }
 }
@@ -290,7 +287,7 @@ fn shown(config: SigningConfig, arn: String) -> CodeSigningConfig {
         code_signing_config_arn: Some(arn),
         description: config.description,
         allowed_publishers: Some(AllowedPublishers {
-            signing_profile_version_arns: Some(config.publishers),
+            signing_profile_version_arns: config.publishers,
         }),
         code_signing_policies: Some(CodeSigningPolicies {
             untrusted_artifact_on_deployment: Some(policy.to_owned()),

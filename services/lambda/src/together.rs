@@ -167,7 +167,7 @@ fn has_network(config: &FunctionConfig) -> bool {
 /// Returns the first access point that a function mounts.
 fn access_point(config: &FunctionConfig) -> Option<String> {
     let files: Vec<FileSystemConfig> = member(&config.kept, FILES)?;
-    files.into_iter().next()?.arn
+    Some(files.into_iter().next()?.arn)
 }
 
 fn member<T: DeserializeOwned>(

@@ -31,13 +31,13 @@ pub(super) async fn create(
     cx: &Context,
     input: CreateFunctionUrlConfigRequest,
 ) -> Result<CreateFunctionUrlConfigResponse, ApiError> {
-    let name = input.function_name.as_deref();
+    let name = input.function_name.as_str();
     let function = function_named(cx, name, input.qualifier.as_deref())?;
     check_shared(cx, &function, "Function URL").await?;
     let said = input.invoke_mode.clone();
     let create = AttachedChange::CreateUrl {
         qualifier: function.qualifier.clone(),
-        members: members(input.auth_type, input.cors, input.invoke_mode)?,
+        members: members(Some(input.auth_type), input.cors, input.invoke_mode)?,
     };
     let made = change(cx, &function, create).await;
     let made = made.map_err(|error| if_missing(cx, &function, error, NO_FUNCTION))?;
@@ -64,7 +64,7 @@ pub(super) async fn update(
     cx: &Context,
     input: UpdateFunctionUrlConfigRequest,
 ) -> Result<UpdateFunctionUrlConfigResponse, ApiError> {
-    let name = input.function_name.as_deref();
+    let name = input.function_name.as_str();
     let function = function_named(cx, name, input.qualifier.as_deref())?;
     let said = input.invoke_mode.clone();
     let update = AttachedChange::UpdateUrl {
@@ -89,7 +89,7 @@ pub(super) async fn get(
     cx: &Context,
     input: GetFunctionUrlConfigRequest,
 ) -> Result<GetFunctionUrlConfigResponse, ApiError> {
-    let name = input.function_name.as_deref();
+    let name = input.function_name.as_str();
     let function = function_named(cx, name, input.qualifier.as_deref())?;
     let found = read_or(cx, &function, NO_URL).await?;
     let shown = shown(cx, &found, &function)?;
@@ -108,7 +108,7 @@ pub(super) async fn delete(
     cx: &Context,
     input: DeleteFunctionUrlConfigRequest,
 ) -> Result<(), ApiError> {
-    let name = input.function_name.as_deref();
+    let name = input.function_name.as_str();
     let function = function_named(cx, name, input.qualifier.as_deref())?;
     let delete = AttachedChange::DeleteUrl {
         qualifier: function.qualifier.clone(),
@@ -122,7 +122,7 @@ pub(super) async fn list(
     cx: &Context,
     input: ListFunctionUrlConfigsRequest,
 ) -> Result<ListFunctionUrlConfigsResponse, ApiError> {
-    let function = function_named(cx, input.function_name.as_deref(), None)?;
+    let function = function_named(cx, &input.function_name, None)?;
     let after = input.marker.as_deref().map(page::from_marker).transpose()?;
     let found = read_or(cx, &function, NO_FUNCTION).await?;
     let wanted = page::after(found.attached.urls.iter(), after);

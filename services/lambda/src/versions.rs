@@ -22,7 +22,7 @@ pub(super) async fn publish(
     if input.publish_to.is_some() {
         return Err(unsupported("publishing to $LATEST.PUBLISHED (PublishTo)"));
     }
-    let function = unqualified(cx, input.function_name.as_deref())?;
+    let function = unqualified(cx, &input.function_name)?;
     let (account, name) = owned(&function);
     let request = ControlRequest::ChangeVersions {
         account,
@@ -42,7 +42,7 @@ pub(super) async fn list(
     cx: &Context,
     input: ListVersionsByFunctionRequest,
 ) -> Result<ListVersionsByFunctionResponse, ApiError> {
-    let function = unqualified(cx, input.function_name.as_deref())?;
+    let function = unqualified(cx, &input.function_name)?;
     let after = input.marker.as_deref().map(page::from_marker).transpose()?;
     let found = read(cx, &function).await?;
     let all = versions_after(&found, after);

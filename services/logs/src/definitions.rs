@@ -54,8 +54,8 @@ pub(super) async fn put(
         return Err(invalid("Hearth has the query language CWLI alone."));
     }
     let definition = Definition {
-        name: input.name.unwrap_or_default(),
-        text: input.query_string.unwrap_or_default(),
+        name: input.name,
+        text: input.query_string,
         groups: input.log_group_names.unwrap_or_default(),
         parameters: input.parameters,
         modified_ms: cx.platform.unix_ms(),
@@ -150,7 +150,7 @@ pub(super) async fn delete(
     cx: &Context,
     input: DeleteQueryDefinitionRequest,
 ) -> Result<DeleteQueryDefinitionResponse, ApiError> {
-    let id = input.query_definition_id.unwrap_or_default();
+    let id = input.query_definition_id;
     for mut plan in cx.attempts() {
         let found = cx.get::<Definition>(&id).await?.ok_or_else(missing)?;
         plan.delete(&found);

@@ -1,8 +1,6 @@
 //! PutDestination, PutDestinationPolicy, DescribeDestinations, DeleteDestination: streams to which
 //! other accounts may subscribe their log groups.
 
-use std::collections::BTreeMap;
-
 use hearth_aws_protocol::ApiError;
 use hearth_core::policy::Policy;
 use hearth_core::store::Stored;
@@ -14,6 +12,7 @@ use super::deliver::{self, Owed, Target};
 use super::errors::invalid;
 use super::groups::signed;
 use super::metric_filters::PAGE;
+use crate::resources::TAGS;
 use crate::{
     DeleteDestinationRequest, DescribeDestinationsRequest, DescribeDestinationsResponse,
     Destination as Shown, PutDestinationPolicyRequest, PutDestinationRequest,
@@ -54,10 +53,10 @@ pub(super) async fn put(
     cx: &Context,
     input: PutDestinationRequest,
 ) -> Result<PutDestinationResponse, ApiError> {
-    let name = input.destination_name.unwrap_or_default();
+    let name = input.destination_name;
     let target = Target {
-        arn: input.target_arn.unwrap_or_default(),
-        role: input.role_arn,
+        arn: input.target_arn,
+        role: Some(input.role_arn),
     };
     let is_own = target.account() == cx.account().as_str();
     if !is_own || !matches!(target.service(), "kinesis" | "firehose") {
@@ -71,7 +70,7 @@ pub(super) async fn put(
         key: name.clone(),
     };
     deliver::test(cx, &owed).await?;
-    let tags: BTreeMap<String, String> = input.tags.unwrap_or_default();
+    let tags = TAGS.create(input.tags)?;
     for mut plan in cx.attempts() {
         let destination = match cx.get::<Destination>(&name).await? {
             Some(mut found) => {
@@ -107,12 +106,12 @@ pub(super) async fn put_policy(
     cx: &Context,
     input: PutDestinationPolicyRequest,
 ) -> Result<(), ApiError> {
-    let policy = input.access_policy.unwrap_or_default();
+    let policy = input.access_policy;
     let members: Option<Map<String, Value>> = hearth_core::json::from_str(&policy).ok();
     if members.is_none_or(|members| !members.contains_key("Statement")) {
         return Err(invalid("Invalid access policy"));
     }
-    let name = input.destination_name.unwrap_or_default();
+    let name = input.destination_name;
     let changed = cx.update::<Destination, _>(&name, |found| {
         found.value.policy = Some(policy.clone());
         Ok(())
@@ -136,7 +135,7 @@ pub(super) async fn describe(
 }
 
 pub(super) async fn delete(cx: &Context, input: DeleteDestinationRequest) -> Result<(), ApiError> {
-    let name = input.destination_name.unwrap_or_default();
+    let name = input.destination_name;
     for mut plan in cx.attempts() {
         let found = cx.get::<Destination>(&name).await?.ok_or_else(missing)?;
         plan.delete(&found);

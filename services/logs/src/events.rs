@@ -38,7 +38,7 @@ pub(super) async fn get(
         input.log_group_name.as_deref(),
         input.log_group_identifier.as_deref(),
     )?;
-    let stream = input.log_stream_name.unwrap_or_default();
+    let stream = input.log_stream_name;
     let stream: StreamName = stream.parse().map_err(of_core)?;
     let request = StreamRequest {
         start_ms: ms(input.start_time),

@@ -5,6 +5,7 @@ use super::{group_arn, workers};
 use hearth_kit::Context;
 use std::collections::BTreeMap;
 
+use crate::resources::TAGS;
 use crate::{
     CreateLogGroupRequest, DeleteLogGroupRequest, DeleteRetentionPolicyRequest,
     DescribeLogGroupsRequest, DescribeLogGroupsResponse, ListLogGroupsRequest,
@@ -23,12 +24,12 @@ use super::subscriptions::Subscription;
 /// The only class of groups. Hearth's groups also have the features that AWS's other classes lack.
 const STANDARD: &str = "STANDARD";
 
-fn named(name: Option<&str>) -> Result<GroupName, ApiError> {
-    name.unwrap_or_default().parse().map_err(of_core)
+fn named(name: &str) -> Result<GroupName, ApiError> {
+    name.parse().map_err(of_core)
 }
 
 pub(super) async fn create(cx: &Context, input: CreateLogGroupRequest) -> Result<(), ApiError> {
-    let name = named(input.log_group_name.as_deref())?;
+    let name = named(&input.log_group_name)?;
     if input.kms_key_id.is_some() {
         return Err(invalid(
             "Hearth does not encrypt log groups with keys of their own; leave kmsKeyId out.",
@@ -42,13 +43,13 @@ pub(super) async fn create(cx: &Context, input: CreateLogGroupRequest) -> Result
             "Hearth does not protect log groups from deletion; leave deletionProtectionEnabled out.",
         ));
     }
-    let tags = input.tags.unwrap_or_default();
+    let tags = TAGS.create(input.tags)?;
     settings::change(cx, name, LogGroupChange::Create { tags }).await?;
     Ok(())
 }
 
 pub(super) async fn delete(cx: &Context, input: DeleteLogGroupRequest) -> Result<(), ApiError> {
-    let name = named(input.log_group_name.as_deref())?;
+    let name = named(&input.log_group_name)?;
     // A later group of this name has no filters.
     remove_all::<MetricFilter>(cx, &name).await?;
     remove_all::<Subscription>(cx, &name).await?;
@@ -78,8 +79,8 @@ pub(super) async fn put_retention(
     cx: &Context,
     input: PutRetentionPolicyRequest,
 ) -> Result<(), ApiError> {
-    let name = named(input.log_group_name.as_deref())?;
-    let days = i64::from(input.retention_in_days.unwrap_or_default());
+    let name = named(&input.log_group_name)?;
+    let days = i64::from(input.retention_in_days);
     let retention = Some(RetentionDays::try_from(days).map_err(of_core)?);
     settings::change(cx, name, LogGroupChange::SetRetention { retention }).await?;
     Ok(())
@@ -89,7 +90,7 @@ pub(super) async fn delete_retention(
     cx: &Context,
     input: DeleteRetentionPolicyRequest,
 ) -> Result<(), ApiError> {
-    let name = named(input.log_group_name.as_deref())?;
+    let name = named(&input.log_group_name)?;
     let retention = None;
     settings::change(cx, name, LogGroupChange::SetRetention { retention }).await?;
     Ok(())

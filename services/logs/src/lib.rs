@@ -4,7 +4,7 @@
 //! own invocations and a part of the clients' events, so requests for events go to all workers
 //! (`workers`, `merge`).
 //!
-//! - `groups`, `streams`, `events`, `put`, `tags`, `live_tail`, `policies`: the handlers, by topic.
+//! - `groups`, `streams`, `events`, `put`, `live_tail`, `policies`: the handlers, by topic.
 //! - `settings`: the documents of groups. The rules are in `hearth_core::logs`.
 //! - `metric_filters` and `subscriptions` have the filters of groups. `follow` reads new events for
 //!   them, `sift` and `measure` are their rules, and `deliver` sends events to subscribers.
@@ -35,7 +35,6 @@ mod settings;
 mod sift;
 mod streams;
 mod subscriptions;
-mod tags;
 mod tail_messages;
 #[cfg(test)]
 mod tests;
@@ -73,16 +72,20 @@ pub fn service() -> Service {
         .on(streams::describe)
         .on(events::filter)
         .on(events::get)
-        .on(tags::list)
-        .on(tags::list_by_name)
+        .on_tags(
+            &["TagResource", "UntagResource", "ListTagsForResource"],
+            resources::TAGS,
+            |cx, request| Box::pin(resources::tags_by_arn(cx, request)),
+        )
+        .on_tags(
+            &["TagLogGroup", "UntagLogGroup", "ListTagsLogGroup"],
+            resources::TAGS,
+            |cx, request| Box::pin(resources::tags_by_name(cx, request)),
+        )
         .on(groups::put_retention)
         .on(put::create)
         .on(put::delete)
         .on(put::put)
-        .on(tags::tag_by_name)
-        .on(tags::tag)
-        .on(tags::untag_by_name)
-        .on(tags::untag)
         .on(policies::put)
         .on(policies::describe)
         .on(policies::delete)
@@ -223,4 +226,9 @@ fn named_group(
 /// Returns the ARN of a group in the caller's account.
 fn group_arn(cx: &Context, group: GroupName) -> LogArn {
     LogArn::group(&*cx.region, cx.account().clone(), group)
+}
+
+/// Returns the group of an operation that has no `logGroupIdentifier`.
+fn group_name(cx: &Context, name: &str) -> Result<GroupName, ApiError> {
+    named_group(cx, Some(name), None)
 }

@@ -72,7 +72,7 @@ struct Session {
 pub(super) async fn start(cx: &Context, input: StartLiveTailRequest) -> Result<Events, ApiError> {
     let texts = |list: &Option<Vec<String>>| list.clone().unwrap_or_default();
     let (groups, names) = (
-        texts(&input.log_group_identifiers),
+        input.log_group_identifiers.clone(),
         texts(&input.log_stream_names),
     );
     let prefixes = texts(&input.log_stream_name_prefixes);

@@ -51,7 +51,7 @@ impl Counter {
     /// The text says why the filter is not valid.
     pub(super) fn new(pattern: &str, given: &MetricTransformation) -> Result<Self, String> {
         let pattern = Pattern::parse(pattern).map_err(|error| error.to_string())?;
-        let value = given.metric_value.as_deref().unwrap_or_default();
+        let value = given.metric_value.as_str();
         let source = match number(value) {
             Some(value) => Source::Fixed(value),
             None if pattern.can_extract(value) => Source::Field(value.to_owned()),
@@ -79,8 +79,8 @@ impl Counter {
             ));
         }
         let metric = Metric {
-            namespace: given.metric_namespace.clone().unwrap_or_default(),
-            name: given.metric_name.clone().unwrap_or_default(),
+            namespace: given.metric_namespace.clone(),
+            name: given.metric_name.clone(),
             dimensions: BTreeMap::new(),
         };
         Ok(Self {
@@ -169,9 +169,9 @@ mod tests {
         let dimensions = dimensions.iter();
         let dimensions = dimensions.map(|(name, value)| ((*name).into(), (*value).into()));
         MetricTransformation {
-            metric_name: Some("m".to_owned()),
-            metric_namespace: Some("n".to_owned()),
-            metric_value: Some(value.to_owned()),
+            metric_name: "m".to_owned(),
+            metric_namespace: "n".to_owned(),
+            metric_value: value.to_owned(),
             dimensions: Some(dimensions.collect()),
             ..MetricTransformation::default()
         }

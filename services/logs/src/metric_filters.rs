@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::errors::{invalid, of_core};
 use super::groups::signed;
 use super::measure::Counter;
-use super::{named_group, settings};
+use super::{group_name, settings};
 use crate::{
     DeleteMetricFilterRequest, DescribeMetricFiltersRequest, DescribeMetricFiltersResponse,
     MetricFilter as Shown, MetricFilterMatchRecord, MetricTransformation, PutMetricFilterRequest,
@@ -74,14 +74,14 @@ pub(super) async fn put(cx: &Context, input: PutMetricFilterRequest) -> Result<(
     {
         return Err(invalid("Hearth has no system fields of log events."));
     }
-    let transformations = input.metric_transformations.unwrap_or_default();
+    let transformations = input.metric_transformations;
     let transformation = transformations.into_iter().next().unwrap_or_default();
-    let pattern = input.filter_pattern.unwrap_or_default();
+    let pattern = input.filter_pattern;
     Counter::new(&pattern, &transformation).map_err(invalid)?;
-    let name = named_group(cx, input.log_group_name.as_deref(), None)?;
+    let name = group_name(cx, &input.log_group_name)?;
     let group = settings::group(cx, name).await?;
     group.check(cx).await?;
-    let document = format!("{}:{}", group.name, input.filter_name.unwrap_or_default());
+    let document = format!("{}:{}", group.name, input.filter_name);
     let mut filter = MetricFilter {
         created_ms: cx.platform.unix_ms(),
         pattern,
@@ -128,7 +128,8 @@ pub(super) async fn describe(
     let limit = usize::try_from(input.limit.unwrap_or(PAGE)).unwrap_or(1);
     let page = page::Sorted::new(input.next_token.as_deref(), false, limit);
     let mut page = page.ok_or_else(|| invalid("The specified nextToken is invalid."))?;
-    let is_meant = |given: &Option<String>, own: &Option<String>| given.is_none() || given == own;
+    let is_meant =
+        |given: &Option<String>, own: &String| given.as_ref().is_none_or(|given| given == own);
     cx.each::<MetricFilter>(&documents, |found| {
         let (group, name) = split(&found.name);
         let made = &found.value.transformation;
@@ -163,10 +164,10 @@ fn shown(found: &Found<MetricFilter>) -> Shown {
 }
 
 pub(super) async fn delete(cx: &Context, input: DeleteMetricFilterRequest) -> Result<(), ApiError> {
-    let name = named_group(cx, input.log_group_name.as_deref(), None)?;
+    let name = group_name(cx, &input.log_group_name)?;
     let group = settings::group(cx, name).await?;
     group.check(cx).await?;
-    let document = format!("{}:{}", group.name, input.filter_name.unwrap_or_default());
+    let document = format!("{}:{}", group.name, input.filter_name);
     for mut plan in cx.attempts() {
         let found = cx.get::<MetricFilter>(&document).await?;
         let found = found.ok_or_else(|| {
@@ -185,9 +186,9 @@ pub(super) async fn test(
     _: &Context,
     input: TestMetricFilterRequest,
 ) -> Result<TestMetricFilterResponse, ApiError> {
-    let pattern = Pattern::parse(input.filter_pattern.as_deref().unwrap_or_default());
+    let pattern = Pattern::parse(&input.filter_pattern);
     let pattern = pattern.map_err(of_core)?;
-    let messages = input.log_event_messages.unwrap_or_default();
+    let messages = input.log_event_messages;
     // A pattern may take long over megabytes.
     let matches = blocking::run(move || matches(&pattern, messages)).await;
     let matches = matches.map_err(|error| ApiError::internal_failure(error.to_string()))?;

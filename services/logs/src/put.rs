@@ -25,7 +25,7 @@ use tracing::warn;
 use super::errors::{invalid, no_stream, of_core};
 use super::settings::{self, Group};
 use super::workers::DEADLINE;
-use super::{named_group, workers};
+use super::{group_name, workers};
 use crate::{
     CreateLogStreamRequest, DeleteLogStreamRequest, InputLogEvent, PutLogEventsRequest,
     PutLogEventsResponse, RejectedLogEventsInfo, codes,
@@ -95,8 +95,8 @@ async fn has_events(cx: &Context, group: &Group, stream: &StreamName) -> Result<
 }
 
 pub(super) async fn create(cx: &Context, input: CreateLogStreamRequest) -> Result<(), ApiError> {
-    let name = named_group(cx, input.log_group_name.as_deref(), None)?;
-    let stream = input.log_stream_name.unwrap_or_default();
+    let name = group_name(cx, &input.log_group_name)?;
+    let stream = input.log_stream_name;
     let stream: StreamName = stream.parse().map_err(of_core)?;
     let group = settings::group(cx, name).await?;
     group.check(cx).await?;
@@ -108,8 +108,8 @@ pub(super) async fn create(cx: &Context, input: CreateLogStreamRequest) -> Resul
 }
 
 pub(super) async fn delete(cx: &Context, input: DeleteLogStreamRequest) -> Result<(), ApiError> {
-    let name = named_group(cx, input.log_group_name.as_deref(), None)?;
-    let stream = input.log_stream_name.unwrap_or_default();
+    let name = group_name(cx, &input.log_group_name)?;
+    let stream = input.log_stream_name;
     let stream: StreamName = stream.parse().map_err(of_core)?;
     let group = settings::group(cx, name).await?;
     group.check(cx).await?;
@@ -234,14 +234,14 @@ pub(super) async fn put(
     cx: &Context,
     input: PutLogEventsRequest,
 ) -> Result<PutLogEventsResponse, ApiError> {
-    let name = named_group(cx, input.log_group_name.as_deref(), None)?;
-    let stream = input.log_stream_name.unwrap_or_default();
+    let name = group_name(cx, &input.log_group_name)?;
+    let stream = input.log_stream_name;
     let stream: StreamName = stream.parse().map_err(of_core)?;
     let event = |event: InputLogEvent| {
-        let at = u64::try_from(event.timestamp.unwrap_or_default()).unwrap_or_default();
-        (at, event.message.unwrap_or_default())
+        let at = u64::try_from(event.timestamp).unwrap_or_default();
+        (at, event.message)
     };
-    let events = input.log_events.unwrap_or_default().into_iter();
+    let events = input.log_events.into_iter();
     let mut events: Vec<_> = events.map(event).collect();
     check(&events)?;
     let group = settings::group(cx, name).await?;

@@ -144,13 +144,13 @@ pub(super) async fn start(
     {
         return Err(invalid("Hearth has the query language CWLI alone."));
     }
-    let ms = |seconds: Option<i64>| u64::try_from(seconds.unwrap_or_default()).unwrap_or_default();
+    let ms = |seconds: i64| u64::try_from(seconds).unwrap_or_default();
     let (from_s, to_s) = (ms(input.start_time), ms(input.end_time));
     if from_s > to_s {
         return Err(invalid("The start time must not be after the end time."));
     }
     let groups = groups(cx, &input).await?;
-    let text = input.query_string.unwrap_or_default();
+    let text = input.query_string;
     Query::parse(&text, groups.len() == 1).map_err(|fault| malformed(&text, &fault))?;
     let limit = input.limit.and_then(|limit| usize::try_from(limit).ok());
     let known = Known {
@@ -217,7 +217,7 @@ pub(super) async fn results(
     cx: &Context,
     input: GetQueryResultsRequest,
 ) -> Result<GetQueryResultsResponse, ApiError> {
-    let id = input.query_id.unwrap_or_default();
+    let id = input.query_id;
     let known = cx.get::<Known>(&id).await?.ok_or_else(no_query)?.value;
     let from = match input.next_token.as_deref() {
         Some(token) => page::after(token).and_then(|text| text.parse::<usize>().ok()),
@@ -264,7 +264,7 @@ pub(super) async fn stop(
     cx: &Context,
     input: StopQueryRequest,
 ) -> Result<StopQueryResponse, ApiError> {
-    let id = input.query_id.unwrap_or_default();
+    let id = input.query_id;
     let stopped = cx.update::<Known, _>(&id, |found| {
         if found.value.status.is_ended() {
             return Err(invalid("The specified query is not running."));
@@ -350,7 +350,7 @@ pub(super) async fn record(
     cx: &Context,
     input: GetLogRecordRequest,
 ) -> Result<GetLogRecordResponse, ApiError> {
-    let pointer = input.log_record_pointer.unwrap_or_default();
+    let pointer = input.log_record_pointer;
     let pointed = searches::pointed(&pointer);
     let (name, at) = pointed.ok_or_else(|| invalid("Invalid log record pointer"))?;
     let group = settings::group(cx, name).await?;

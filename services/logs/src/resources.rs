@@ -1,14 +1,18 @@
 //! The resources that policies are asked about: the ARN of the operation's group or stream.
 
+use hearth_aws_protocol::ApiError;
 use hearth_aws_protocol::model::Operation;
 use hearth_core::Arn;
-use hearth_core::logs::LogGroup;
-use hearth_kit::{Checked, Context, Members, Scope, Tags, TagsFuture};
+use hearth_core::logs::{GroupIdentifier, GroupName, LogArn, LogGroup, LogGroupChange};
+use hearth_kit::{
+    Checked, Context, Members, Scope, TagError, TagRequest, TagRules, Tags, TagsFuture,
+};
 use serde_json::{Map, Value};
 
 use crate::destinations::Destination;
+use crate::errors::{invalid, of_core};
 use crate::vended::DeliveryDestination;
-use crate::{queries, searches};
+use crate::{codes, queries, searches, settings};
 
 /// The operations about no resource.
 const WHOLE: [&str; 11] = [
@@ -45,7 +49,7 @@ pub(super) fn authorize<'a>(
         let arn = |group| cx.arn("logs", &format!("log-group:{group}:*"));
         let mut arns: Vec<_> = groups.iter().map(arn).collect();
         arns.extend(resources(cx.scope(), operation.name, &members.named));
-        cx.check_operation("logs", operation, members, &arns)
+        cx.check_operation("logs", operation, &arns)
     })
 }
 
@@ -131,4 +135,47 @@ pub(super) fn resources(
         }
         None => vec![format!("{group}:*")],
     }
+}
+
+pub(crate) const TAGS: TagRules = TagRules::new(|error| match error {
+    TagError::TooMany => invalid("Number of tags exceeds resource tag limit."),
+    _ => invalid(error.to_string()),
+});
+
+/// Changes or lists the tags of a group or a destination, by its ARN.
+pub(crate) async fn tags_by_arn(cx: &Context, request: TagRequest) -> Result<Tags, ApiError> {
+    let other = Arn::parse(&request.resource).and_then(|arn| arn.resource.split_once(':'));
+    let tags = match other {
+        Some(("destination", name)) => cx.apply_tags::<Destination>(name, &request).await?,
+        Some(("delivery-destination", name)) => {
+            cx.apply_tags::<DeliveryDestination>(name, &request).await?
+        }
+        _ => {
+            let arn: LogArn = request.resource.parse().map_err(of_core)?;
+            if arn.stream.is_some() {
+                return Err(invalid(format!("{arn} is not the ARN of a log group")));
+            }
+            let name = GroupIdentifier::Arn(arn).within(&cx.region, cx.account());
+            return group_tags(cx, name.map_err(of_core)?, &request).await;
+        }
+    };
+    let text = "The specified resource does not exist.";
+    tags.ok_or_else(|| ApiError::new(codes::RESOURCE_NOT_FOUND, text))
+}
+
+/// Changes or lists the tags of a group, for the older operations that have its name.
+pub(crate) async fn tags_by_name(cx: &Context, request: TagRequest) -> Result<Tags, ApiError> {
+    group_tags(cx, request.resource.parse().map_err(of_core)?, &request).await
+}
+
+async fn group_tags(cx: &Context, name: GroupName, request: &TagRequest) -> Result<Tags, ApiError> {
+    if request.change.is_some() {
+        let (set, remove) = request.set_and_remove()?;
+        let remove = remove.into_iter().collect();
+        settings::change(cx, name, LogGroupChange::Tag { set, remove }).await?;
+        return Ok(Tags::new());
+    }
+    let group = settings::group(cx, name).await?;
+    group.check(cx).await?;
+    Ok(group.agreed.map(|group| group.tags).unwrap_or_default())
 }

@@ -14,7 +14,7 @@ use super::deliver::{self, Owed, Target};
 use super::errors::{invalid, of_core};
 use super::groups::signed;
 use super::metric_filters::{PAGE, split};
-use super::{destinations, named_group, settings};
+use super::{destinations, group_name, settings};
 use crate::{
     DeleteSubscriptionFilterRequest, DescribeSubscriptionFiltersRequest,
     DescribeSubscriptionFiltersResponse, PutSubscriptionFilterRequest, SubscriptionFilter, codes,
@@ -131,17 +131,17 @@ pub(super) async fn put(cx: &Context, input: PutSubscriptionFilterRequest) -> Re
     if input.otlp_destination.is_some() {
         return Err(invalid("Hearth sends no log events to OTLP endpoints."));
     }
-    let pattern = input.filter_pattern.unwrap_or_default();
+    let pattern = input.filter_pattern;
     Pattern::parse(&pattern).map_err(of_core)?;
     let target = Target {
         arn: input.destination_arn.unwrap_or_default(),
         role: input.role_arn,
     };
     check_target(cx, &target)?;
-    let name = named_group(cx, input.log_group_name.as_deref(), None)?;
+    let name = group_name(cx, &input.log_group_name)?;
     let group = settings::group(cx, name).await?;
     group.check(cx).await?;
-    let filter = input.filter_name.unwrap_or_default();
+    let filter = input.filter_name;
     let document = format!("{}:{filter}", group.name);
     if target.service() == "logs" {
         destinations::check_subscriber(cx, &target).await?;
@@ -212,7 +212,7 @@ pub(super) async fn describe(
     cx: &Context,
     input: DescribeSubscriptionFiltersRequest,
 ) -> Result<DescribeSubscriptionFiltersResponse, ApiError> {
-    let name = named_group(cx, input.log_group_name.as_deref(), None)?;
+    let name = group_name(cx, &input.log_group_name)?;
     let group = settings::group(cx, name).await?;
     group.check(cx).await?;
     let prefix = input.filter_name_prefix.unwrap_or_default();
@@ -247,10 +247,10 @@ pub(super) async fn delete(
     cx: &Context,
     input: DeleteSubscriptionFilterRequest,
 ) -> Result<(), ApiError> {
-    let name = named_group(cx, input.log_group_name.as_deref(), None)?;
+    let name = group_name(cx, &input.log_group_name)?;
     let group = settings::group(cx, name).await?;
     group.check(cx).await?;
-    let document = format!("{}:{}", group.name, input.filter_name.unwrap_or_default());
+    let document = format!("{}:{}", group.name, input.filter_name);
     for mut plan in cx.attempts() {
         let found = cx.get::<Subscription>(&document).await?;
         let found = found.ok_or_else(|| {

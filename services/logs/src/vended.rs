@@ -3,8 +3,6 @@
 //! Hearth's services write to log groups themselves, so no resource can be the source of a delivery.
 //! Destinations are kept and shown for tools that make them first.
 
-use std::collections::BTreeMap;
-
 use hearth_aws_protocol::ApiError;
 use hearth_core::Arn;
 use hearth_core::store::Stored;
@@ -12,6 +10,7 @@ use hearth_kit::{Context, Found, New, page, too_many_writers};
 use serde::{Deserialize, Serialize};
 
 use super::metric_filters::PAGE;
+use crate::resources::TAGS;
 use crate::{
     CreateDeliveryRequest, CreateDeliveryResponse, DeleteDeliveryDestinationPolicyRequest,
     DeleteDeliveryDestinationRequest, DeleteDeliveryRequest, DeleteDeliverySourceRequest,
@@ -72,7 +71,7 @@ fn kind(target: &str) -> Option<&'static str> {
 fn shown(cx: &Context, name: &str, destination: DeliveryDestination) -> Shown {
     let target = destination.target;
     let configuration = target.map(|target| DeliveryDestinationConfiguration {
-        destination_resource_arn: Some(target),
+        destination_resource_arn: target,
     });
     Shown {
         name: Some(name.to_owned()),
@@ -89,9 +88,9 @@ pub(super) async fn put(
     cx: &Context,
     input: PutDeliveryDestinationRequest,
 ) -> Result<PutDeliveryDestinationResponse, ApiError> {
-    let name = input.name.unwrap_or_default();
+    let name = input.name;
     let configuration = input.delivery_destination_configuration;
-    let target = configuration.and_then(|one| one.destination_resource_arn);
+    let target = configuration.map(|one| one.destination_resource_arn);
     let by_target = target.as_deref().and_then(kind).map(str::to_owned);
     let kind = by_target.or(input.delivery_destination_type);
     let wanted = DeliveryDestination {
@@ -103,7 +102,7 @@ pub(super) async fn put(
         role: input.role_arn,
         policy: None,
     };
-    let tags: BTreeMap<String, String> = input.tags.unwrap_or_default();
+    let tags = TAGS.create(input.tags)?;
     for mut plan in cx.attempts() {
         match cx.get::<DeliveryDestination>(&name).await? {
             Some(mut found) => {
@@ -130,8 +129,7 @@ pub(super) async fn put(
     Err(too_many_writers())
 }
 
-async fn find(cx: &Context, name: Option<String>) -> Result<Found<DeliveryDestination>, ApiError> {
-    let name = name.unwrap_or_default();
+async fn find(cx: &Context, name: String) -> Result<Found<DeliveryDestination>, ApiError> {
     let found = cx.get::<DeliveryDestination>(&name).await?;
     found.ok_or_else(no_destination)
 }
@@ -180,12 +178,7 @@ pub(super) async fn delete(
     Err(too_many_writers())
 }
 
-async fn set_policy(
-    cx: &Context,
-    name: Option<String>,
-    policy: Option<&str>,
-) -> Result<(), ApiError> {
-    let name = name.unwrap_or_default();
+async fn set_policy(cx: &Context, name: String, policy: Option<&str>) -> Result<(), ApiError> {
     let changed = cx.update::<DeliveryDestination, _>(&name, |found| {
         found.value.policy = policy.map(str::to_owned);
         Ok(())
@@ -198,10 +191,10 @@ pub(super) async fn put_policy(
     input: PutDeliveryDestinationPolicyRequest,
 ) -> Result<PutDeliveryDestinationPolicyResponse, ApiError> {
     let policy = input.delivery_destination_policy;
-    set_policy(cx, input.delivery_destination_name, policy.as_deref()).await?;
+    set_policy(cx, input.delivery_destination_name, Some(&policy)).await?;
     Ok(PutDeliveryDestinationPolicyResponse {
         policy: Some(Policy {
-            delivery_destination_policy: policy,
+            delivery_destination_policy: Some(policy),
         }),
     })
 }

@@ -3,7 +3,7 @@
 //!
 //! This file is the table of operations. `documents` has the stored settings of a pipe.
 //!
-//! - `pipes` and `tags` have the handlers. `source` makes the settings of an event source mapping
+//! - `pipes` has the handlers. `source` makes the settings of an event source mapping
 //!   from those of a pipe's source.
 //! - The readers of event sources read a pipe's source as they read that of a mapping
 //!   (`gateway/routing/src/sources/`). They hand each batch over to [`pass`].
@@ -17,7 +17,6 @@ pub mod model;
 mod pass;
 mod pipes;
 mod source;
-mod tags;
 mod target;
 #[cfg(test)]
 mod tests;
@@ -49,9 +48,11 @@ pub fn service() -> Service {
         .on(pipes::list_pipes)
         .on(pipes::start_pipe)
         .on(pipes::stop_pipe)
-        .on(tags::tag_resource)
-        .on(tags::untag_resource)
-        .on(tags::list_tags_for_resource)
+        .on_tags(
+            &["TagResource", "UntagResource", "ListTagsForResource"],
+            pipes::TAGS,
+            |cx, request| Box::pin(pipes::tags(cx, request)),
+        )
 }
 
 /// Returns the ARN of the resource that policies are asked about.

@@ -4,7 +4,8 @@
 use hearth_core::mapping::stream::{Progress, SOURCE};
 use hearth_core::mapping::{Mapping, Pipe, SourceKind};
 use hearth_kit::{
-    Answer, Context, Error, Found, Members, New, Running, timestamp, too_many_writers,
+    Answer, Context, Error, Found, Members, New, Running, TagError, TagRequest, TagRules, Tags,
+    timestamp, too_many_writers,
 };
 use serde_json::Value;
 
@@ -73,8 +74,8 @@ fn log(sent: PipeLogConfigurationParameters) -> Result<Log, Error> {
     }
     let group = sent.cloudwatch_logs_log_destination;
     Ok(Log {
-        group: group.and_then(|group| group.log_group_arn),
-        level: sent.level,
+        group: group.map(|group| group.log_group_arn),
+        level: Some(sent.level),
         data: sent.include_execution_data,
     })
 }
@@ -104,25 +105,25 @@ pub(crate) async fn create_pipe(
     cx: &Context,
     input: CreatePipeRequest,
 ) -> Result<CreatePipeResponse, Error> {
-    let name = input.name.unwrap_or_default();
+    let name = input.name;
     let now = cx.platform.unix_ms();
     let settings = Settings {
         created_ms: now,
         modified_ms: now,
         description: input.description,
-        source: input.source.unwrap_or_default(),
+        source: input.source,
         source_parameters: input.source_parameters,
         enrichment: input.enrichment.filter(|arn| !arn.is_empty()),
         enrichment_parameters: input.enrichment_parameters,
-        target: input.target.unwrap_or_default(),
+        target: input.target,
         target_parameters: input.target_parameters,
         log: input.log_configuration.map(log).transpose()?,
         kms_key: input.kms_key_identifier,
     };
     let runs = is_running(input.desired_state.as_deref());
-    let role = input.role_arn.unwrap_or_default();
+    let role = input.role_arn;
     let pipe = made(cx, (&cx.uuid(), &name, &role), &settings, runs)?;
-    let tags = input.tags.unwrap_or_default();
+    let tags = TAGS.create(input.tags)?;
     for mut plan in cx.attempts() {
         if cx.get::<Pipe>(&name).await?.is_some() {
             let text = format!("Pipe {name} already exists.");
@@ -160,8 +161,8 @@ async fn update(
     input: UpdatePipeRequest,
     source: Option<Value>,
 ) -> Result<UpdatePipeResponse, Error> {
-    let name = input.name.unwrap_or_default();
-    let role = input.role_arn.unwrap_or_default();
+    let name = input.name;
+    let role = input.role_arn;
     let log = input.log_configuration.map(log).transpose()?;
     let changed = cx.update(&name, |found: &mut Found<Pipe>| {
         let before = &found.value;
@@ -217,7 +218,7 @@ pub(crate) async fn start_pipe(
     cx: &Context,
     input: StartPipeRequest,
 ) -> Result<StartPipeResponse, Error> {
-    let (pipe, settings) = switch(cx, &input.name.unwrap_or_default(), true).await?;
+    let (pipe, settings) = switch(cx, &input.name, true).await?;
     let pipe = (&pipe, &settings);
     Ok(changed!(StartPipeResponse, pipe, state(true), "STARTING"))
 }
@@ -226,7 +227,7 @@ pub(crate) async fn stop_pipe(
     cx: &Context,
     input: StopPipeRequest,
 ) -> Result<StopPipeResponse, Error> {
-    let (pipe, settings) = switch(cx, &input.name.unwrap_or_default(), false).await?;
+    let (pipe, settings) = switch(cx, &input.name, false).await?;
     let pipe = (&pipe, &settings);
     Ok(changed!(StopPipeResponse, pipe, state(false), "STOPPING"))
 }
@@ -235,7 +236,7 @@ pub(crate) async fn describe_pipe(
     cx: &Context,
     input: DescribePipeRequest,
 ) -> Result<DescribePipeResponse, Error> {
-    let found = find(cx, &input.name.unwrap_or_default()).await?;
+    let found = find(cx, &input.name).await?;
     let pipe = found.value;
     let settings = Settings::of(&pipe)?;
     let result = Progress::name(&pipe.source.id, SOURCE);
@@ -275,7 +276,7 @@ pub(crate) async fn delete_pipe(
     cx: &Context,
     input: DeletePipeRequest,
 ) -> Result<DeletePipeResponse, Error> {
-    let name = input.name.unwrap_or_default();
+    let name = input.name;
     for mut plan in cx.attempts() {
         let found = find(cx, &name).await?;
         plan.delete(&found);
@@ -358,4 +359,18 @@ pub(crate) async fn list_pipes(
         pipes: Some(pipes),
         next_token,
     })
+}
+
+pub(crate) const TAGS: TagRules = TagRules::new(|error| match error {
+    TagError::TooMany => invalid("A pipe has at most 50 tags."),
+    _ => invalid(error.to_string()),
+});
+
+/// Changes or lists the tags of a pipe.
+pub(crate) async fn tags(cx: &Context, request: TagRequest) -> Result<Tags, Error> {
+    let name = request.resource.strip_prefix(&cx.arn("pipes", "pipe/"));
+    let name = name.ok_or_else(|| missing(&request.resource))?;
+    cx.apply_tags::<Pipe>(name, &request)
+        .await?
+        .ok_or_else(|| missing(name))
 }

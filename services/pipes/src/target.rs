@@ -212,10 +212,7 @@ fn options(kind: TargetKind, facts: &Facts<'_>, sent: &Sent) -> MessageOptions {
             options.deduplication_id = value(own.message_deduplication_id);
         }
         TargetKind::KinesisStream => {
-            options.key = value(
-                all.kinesis_stream_parameters
-                    .and_then(|own| own.partition_key),
-            );
+            options.key = value(all.kinesis_stream_parameters.map(|own| own.partition_key));
         }
         TargetKind::LogGroup => {
             let own = all.cloud_watch_logs_parameters.unwrap_or_default();

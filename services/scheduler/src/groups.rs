@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use hearth_kit::{Context, Error, Found, New, timestamp, too_many_writers};
+use hearth_kit::{
+    Context, Error, Found, New, TagError, TagRequest, TagRules, Tags, timestamp, too_many_writers,
+};
 
 use crate::documents::{GROUPS_MAX, Group, Origin, Schedule};
 use crate::model::{
@@ -10,7 +12,7 @@ use crate::model::{
     DeleteScheduleGroupOutput, GetScheduleGroupInput, GetScheduleGroupOutput,
     ListScheduleGroupsInput, ListScheduleGroupsOutput, ScheduleGroupSummary, codes,
 };
-use crate::{DEFAULT_GROUP, after, invalid, limit, tags};
+use crate::{DEFAULT_GROUP, after, invalid, limit};
 
 /// The schedules that one transaction deletes.
 const DELETED: usize = 200;
@@ -66,11 +68,8 @@ pub(crate) async fn create_schedule_group(
     cx: &Context,
     input: CreateScheduleGroupInput,
 ) -> Result<CreateScheduleGroupOutput, Error> {
-    let name = input.name.unwrap_or_default();
-    let (token, tags) = (
-        input.client_token,
-        tags::map(input.tags.unwrap_or_default()),
-    );
+    let name = input.name;
+    let (token, tags) = (input.client_token, TAGS.create(input.tags)?);
     for plan in cx.attempts() {
         if let Some(found) = cx.get::<Group>(&name).await? {
             if token.is_none() || found.value.origin.token != token {
@@ -101,7 +100,7 @@ pub(crate) async fn get_schedule_group(
     cx: &Context,
     input: GetScheduleGroupInput,
 ) -> Result<GetScheduleGroupOutput, Error> {
-    let found = find(cx, &input.name.unwrap_or_default()).await?;
+    let found = find(cx, &input.name).await?;
     let shown = show(cx, &found);
     Ok(GetScheduleGroupOutput {
         arn: shown.arn,
@@ -117,7 +116,7 @@ pub(crate) async fn delete_schedule_group(
     cx: &Context,
     input: DeleteScheduleGroupInput,
 ) -> Result<DeleteScheduleGroupOutput, Error> {
-    let name = input.name.unwrap_or_default();
+    let name = input.name;
     if name == DEFAULT_GROUP {
         return Err(invalid("The default schedule group cannot be deleted."));
     }
@@ -154,4 +153,21 @@ pub(crate) async fn list_schedule_groups(
         schedule_groups: Some(groups),
         next_token,
     })
+}
+
+pub(crate) const TAGS: TagRules = TagRules::new(|error| match error {
+    TagError::TooMany => invalid("A schedule group has at most 50 tags."),
+    _ => invalid(error.to_string()),
+});
+
+/// Changes or lists the tags of a group.
+pub(crate) async fn tags(cx: &Context, request: TagRequest) -> Result<Tags, Error> {
+    let missing = |name| Error::new(codes::RESOURCE_NOT_FOUND, format!("{name} does not exist."));
+    let name = request.resource.strip_prefix(&arn(cx, ""));
+    let name = name.ok_or_else(|| missing(request.resource.as_str()))?;
+    // This creates the default group at its first use.
+    find(cx, name).await?;
+    cx.apply_tags::<Group>(name, &request)
+        .await?
+        .ok_or_else(|| missing(name))
 }

@@ -2,7 +2,7 @@
 //!
 //! This file is the table of operations. `documents` has the stored types.
 //!
-//! - `schedules`, `groups` and `tags` have the handlers.
+//! - `schedules` and `groups` have the handlers.
 //! - `ticks` keeps the next time of each schedule in the message log and makes the calls.
 //! - `targets` makes the call of a target. `times` has the rules for times and time zones.
 
@@ -10,7 +10,6 @@ mod documents;
 mod groups;
 pub mod model;
 mod schedules;
-mod tags;
 mod targets;
 #[cfg(test)]
 mod tests;
@@ -52,9 +51,11 @@ pub fn service() -> Service {
         .on(groups::get_schedule_group)
         .on(groups::delete_schedule_group)
         .on(groups::list_schedule_groups)
-        .on(tags::tag_resource)
-        .on(tags::untag_resource)
-        .on(tags::list_tags_for_resource)
+        .on_tags(
+            &["TagResource", "UntagResource", "ListTagsForResource"],
+            groups::TAGS,
+            |cx, request| Box::pin(groups::tags(cx, request)),
+        )
         .delivering(ticks::attempt)
 }
 

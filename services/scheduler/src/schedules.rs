@@ -20,9 +20,9 @@ pub(crate) fn arn(cx: &Context, name: &str) -> String {
 }
 
 /// Returns the name of a schedule's document.
-fn document(group: Option<String>, name: Option<String>) -> String {
+fn document(group: Option<String>, name: String) -> String {
     let group = group.unwrap_or_else(|| DEFAULT_GROUP.to_owned());
-    format!("{group}/{}", name.unwrap_or_default())
+    format!("{group}/{}", name)
 }
 
 fn missing(document: &str) -> Error {
@@ -43,17 +43,17 @@ fn ms(at: Timestamp) -> u64 {
 /// Those of AWS for impossible settings.
 fn read(cx: &Context, input: CreateScheduleInput) -> Result<Schedule, Error> {
     let times = Times {
-        expression: input.schedule_expression.unwrap_or_default(),
+        expression: input.schedule_expression,
         zone: input.schedule_expression_timezone,
         start_ms: input.start_date.map(ms),
         end_ms: input.end_date.map(ms),
     };
     times.check().map_err(invalid)?;
-    let window = input.flexible_time_window.unwrap_or_default();
+    let window = input.flexible_time_window;
     let minutes = window.maximum_window_in_minutes;
-    let window_minutes = match (window.mode.as_deref(), minutes) {
-        (Some("FLEXIBLE"), Some(minutes)) => u32::try_from(minutes).ok(),
-        (Some("FLEXIBLE"), None) => {
+    let window_minutes = match (window.mode.as_str(), minutes) {
+        ("FLEXIBLE", Some(minutes)) => u32::try_from(minutes).ok(),
+        ("FLEXIBLE", None) => {
             return Err(invalid(
                 "A flexible time window needs MaximumWindowInMinutes.",
             ));
@@ -65,9 +65,9 @@ fn read(cx: &Context, input: CreateScheduleInput) -> Result<Schedule, Error> {
             ));
         }
     };
-    let target = input.target.unwrap_or_default();
+    let target = input.target;
     targets::check(cx, &target).map_err(invalid)?;
-    let role = target.role_arn.as_deref().unwrap_or_default();
+    let role = target.role_arn.as_str();
     let group = input.group_name.as_deref().unwrap_or(DEFAULT_GROUP);
     if cx
         .assume_role(role, PRINCIPAL, &groups::arn(cx, group))
@@ -213,7 +213,7 @@ pub(crate) async fn get_schedule(
         kms_key_arn: schedule.kms_key_arn,
         target: Some(targets::shown(schedule.target)),
         flexible_time_window: Some(FlexibleTimeWindow {
-            mode: Some(mode.to_owned()),
+            mode: mode.to_owned(),
             maximum_window_in_minutes: schedule.window_minutes.and_then(|min| min.try_into().ok()),
         }),
         action_after_completion: Some(after.to_owned()),
@@ -260,7 +260,7 @@ pub(crate) async fn list_schedules(
             creation_date: Some(timestamp(schedule.origin.created_ms)),
             last_modification_date: Some(timestamp(schedule.modified_ms)),
             target: Some(TargetSummary {
-                arn: schedule.target.arn.clone(),
+                arn: Some(schedule.target.arn.clone()),
             }),
         })
     };

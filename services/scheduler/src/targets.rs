@@ -56,7 +56,7 @@ pub(crate) fn shown(target: Target) -> Target {
 /// # Errors
 /// The reason why not.
 pub(crate) fn check(cx: &Context, target: &Target) -> Result<(), String> {
-    let (arn, input) = (arn(target), target.input.as_deref().unwrap_or("{}"));
+    let (arn, input) = (&target.arn, target.input.as_deref().unwrap_or("{}"));
     let Some(named) = arn.strip_prefix(UNIVERSAL) else {
         return message(target, input).map(drop);
     };
@@ -72,19 +72,15 @@ pub(crate) fn check(cx: &Context, target: &Target) -> Result<(), String> {
     }
 }
 
-fn arn(target: &Target) -> &str {
-    target.arn.as_deref().unwrap_or_default()
-}
-
 /// Sends an input to a target in the context of the schedule's role.
 ///
 /// # Errors
 /// Those of the target, or `ValidationException` if the target cannot accept the input.
 pub(crate) async fn send(role: &Context, target: &Target, input: &str) -> Result<(), Failure> {
     let invalid = |text| Failure::new("ValidationException", text, 400);
-    let Some(named) = arn(target).strip_prefix(UNIVERSAL) else {
+    let Some(named) = target.arn.strip_prefix(UNIVERSAL) else {
         let message = message(target, input).map_err(invalid)?;
-        return hearth_kit::Target::new(arn(target))
+        return hearth_kit::Target::new(&target.arn)
             .send(role, message)
             .await;
     };
@@ -104,13 +100,13 @@ pub(crate) async fn send(role: &Context, target: &Target, input: &str) -> Result
 
 /// Returns the message for a templated target, or the reason why the target cannot accept the input.
 fn message<'a>(target: &'a Target, input: &'a str) -> Result<TargetMessage<'a>, String> {
-    let parts = Arn::parse(arn(target)).ok_or("Provided Arn is not in correct format.")?;
+    let parts = Arn::parse(&target.arn).ok_or("Provided Arn is not in correct format.")?;
     let is_json = || hearth_core::json::from_str::<Value>(input).is_ok();
     if matches!(parts.service, "lambda" | "events" | "states") && !is_json() {
         return Err("Invalid Input for target: it must be well-formed JSON.".to_owned());
     }
     let mut message = TargetMessage::new(input);
-    match hearth_kit::Target::new(arn(target)).kind() {
+    match hearth_kit::Target::new(&target.arn).kind() {
         Ok(TargetKind::Function | TargetKind::Topic | TargetKind::FirehoseStream) => {}
         Ok(TargetKind::Queue) => {
             let parameters = target.sqs_parameters.as_ref();
@@ -120,13 +116,13 @@ fn message<'a>(target: &'a Target, input: &'a str) -> Result<TargetMessage<'a>, 
             let parameters = target.event_bridge_parameters.clone();
             let parameters =
                 parameters.ok_or("EventBridgeParameters are required for this target.")?;
-            message.envelope.source = parameters.source.unwrap_or_default();
-            message.envelope.detail_type = parameters.detail_type.unwrap_or_default();
+            message.envelope.source = parameters.source;
+            message.envelope.detail_type = parameters.detail_type;
         }
         Ok(TargetKind::KinesisStream) => {
             let parameters = target.kinesis_parameters.as_ref();
             let parameters = parameters.ok_or("KinesisParameters are required for this target.")?;
-            message.key = parameters.partition_key.as_deref();
+            message.key = Some(&parameters.partition_key);
         }
         Ok(TargetKind::LogGroup) | Err(_) => {
             let service = parts.service;
@@ -163,7 +159,7 @@ mod tests {
 
     fn target(arn: &str) -> Target {
         Target {
-            arn: Some(arn.to_owned()),
+            arn: arn.to_owned(),
             ..Target::default()
         }
     }

@@ -255,7 +255,7 @@ impl Calling {
 
     /// Returns the context of the role. Trust policies name the group of the schedule `name`.
     fn role(&self, cx: &Context, name: &str) -> Result<Context, Failure> {
-        let role = self.target.role_arn.as_deref().unwrap_or_default();
+        let role = self.target.role_arn.as_str();
         let group = crate::groups::arn(cx, name.split('/').next().unwrap_or_default());
         cx.assume_role(role, crate::PRINCIPAL, &group)
     }
@@ -292,7 +292,7 @@ impl Calling {
                 reason: failure.to_string(),
             };
         };
-        let target = self.target.arn.clone().unwrap_or_default();
+        let target = self.target.arn.clone();
         let retries = number.saturating_sub(1).to_string();
         let facts = [
             ("ERROR_CODE", failure.code.clone()),

@@ -47,7 +47,7 @@ pub(crate) fn authorize<'a>(
         let text = |name: &str| members.named.get(name).and_then(Value::as_str);
         let id = text("SecretId").or_else(|| text("Name"));
         let Some(id) = id.filter(|_| !cx.caller.is_root()) else {
-            return cx.check_operation("secretsmanager", operation, members, &[]);
+            return cx.check_operation("secretsmanager", operation, &[]);
         };
         let secret = match documents::find(cx, id).await {
             Ok(secret) => Some(secret),
@@ -65,7 +65,6 @@ pub(crate) fn authorize<'a>(
         }
         let action = format!("secretsmanager:{}", operation.name);
         check(cx, &action, &arn, secret.as_ref(), facts).await?;
-        cx.check_tag_on_create(&action, &arn, members)?;
         // "You must also have lambda:InvokeFunction permissions on the rotation function."
         match text("RotationLambdaARN") {
             Some(function) => cx.permissions.check("lambda:InvokeFunction", function),

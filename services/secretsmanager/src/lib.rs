@@ -37,6 +37,7 @@ static MODEL: LazyLock<Model> = LazyLock::new(|| Model::read(include_str!("../mo
 /// Returns the service with its operations and their handlers.
 pub fn service() -> Service {
     Service::new(&MODEL, |_, _, _| Vec::new())
+        .tagging_on_create("TagResource", &["CreateSecret"])
         .authorizing(access::authorize)
         .with_keys(access::KEYS)
         .every_few_minutes(|cx| Box::pin(async move { rotate_due(cx).await.map(drop) }))
@@ -55,8 +56,11 @@ pub fn service() -> Service {
         .on(values::put_secret_value)
         .on(secrets::restore_secret)
         .on(rotation::rotate_secret)
-        .on(secrets::tag_resource)
-        .on(secrets::untag_resource)
+        .on_tags(
+            &["TagResource", "UntagResource"],
+            secrets::TAGS,
+            |cx, request| Box::pin(secrets::tags(cx, request)),
+        )
         .on(secrets::update_secret)
         .on(values::update_secret_version_stage)
         .on(policies::validate_resource_policy)

@@ -43,8 +43,8 @@ pub(crate) async fn put_resource_policy(
     cx: &Context,
     input: PutResourcePolicyRequest,
 ) -> Result<PutResourcePolicyResponse, Error> {
-    let id = input.secret_id.unwrap_or_default();
-    let text = input.resource_policy.unwrap_or_default();
+    let id = input.secret_id;
+    let text = input.resource_policy;
     let is_blocked = input.block_public_policy.unwrap_or_default();
     let (secret, ()) = change(cx, &id, |plan, secret| {
         if is_public(&parse(&text, &arn(cx, secret))?) && is_blocked {
@@ -70,7 +70,7 @@ pub(crate) async fn get_resource_policy(
     cx: &Context,
     input: GetResourcePolicyRequest,
 ) -> Result<GetResourcePolicyResponse, Error> {
-    let secret = find(cx, &input.secret_id.unwrap_or_default()).await?;
+    let secret = find(cx, &input.secret_id).await?;
     let policy = cx.get::<ResourcePolicy>(&secret.name).await?;
     Ok(GetResourcePolicyResponse {
         arn: Some(arn(cx, &secret)),
@@ -84,7 +84,7 @@ pub(crate) async fn delete_resource_policy(
     cx: &Context,
     input: DeleteResourcePolicyRequest,
 ) -> Result<DeleteResourcePolicyResponse, Error> {
-    let id = input.secret_id.unwrap_or_default();
+    let id = input.secret_id;
     let (secret, ()) = change(cx, &id, |plan, secret| {
         plan.remove::<ResourcePolicy>(&secret.name);
         Ok(())
@@ -105,7 +105,7 @@ pub(crate) async fn validate_resource_policy(
         Some(id) => arn(cx, &find_active(cx, id).await?),
         None => names::arn(cx, "any", "any"),
     };
-    let policy = parse(&input.resource_policy.unwrap_or_default(), &arn);
+    let policy = parse(&input.resource_policy, &arn);
     let failure = match policy {
         Err(error) => Some(("POLICY_SYNTAX", error.message().to_owned())),
         Ok(policy) if is_public(&policy) => Some((

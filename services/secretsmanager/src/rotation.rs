@@ -280,7 +280,7 @@ pub(crate) async fn rotate_secret(
         is_scheduled: false,
         is_test: input.rotate_immediately == Some(false),
     };
-    let (secret, version, _) = rotate(cx, &input.secret_id.unwrap_or_default(), &request).await?;
+    let (secret, version, _) = rotate(cx, &input.secret_id, &request).await?;
     Ok(RotateSecretResponse {
         arn: Some(arn(cx, &secret)),
         name: Some(secret.name),
@@ -292,7 +292,7 @@ pub(crate) async fn cancel_rotate_secret(
     cx: &Context,
     input: CancelRotateSecretRequest,
 ) -> Result<CancelRotateSecretResponse, Error> {
-    let id = input.secret_id.unwrap_or_default();
+    let id = input.secret_id;
     let (secret, ()) = change(cx, &id, |_, secret| {
         let rotation = secret.value.rotation.as_mut().ok_or_else(|| {
             invalid_request("No Lambda rotation function ARN is associated with this secret.")

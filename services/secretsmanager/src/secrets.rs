@@ -2,15 +2,16 @@
 //! their tags.
 
 use crate::model::codes;
-use std::collections::BTreeMap;
 
 use crate::model::{
     CreateSecretRequest, CreateSecretResponse, DeleteSecretRequest, DeleteSecretResponse,
     DescribeSecretRequest, DescribeSecretResponse, RestoreSecretRequest, RestoreSecretResponse,
-    SecretListEntry, Tag, TagResourceRequest, UntagResourceRequest, UpdateSecretRequest,
-    UpdateSecretResponse,
+    SecretListEntry, Tag, UpdateSecretRequest, UpdateSecretResponse,
 };
-use hearth_kit::{Context, Error, Found, KeyUse, New, timestamp, too_many_writers};
+use hearth_kit::{
+    Context, Error, Found, KeyUse, New, TagChange, TagError, TagRequest, TagRules, Tags, timestamp,
+    too_many_writers,
+};
 
 use crate::documents::{self, Secret, arn, change, find, find_active};
 use crate::errors::{exists, invalid_parameter, invalid_request};
@@ -18,8 +19,6 @@ use crate::values::NewValue;
 use crate::{access, names, stages};
 
 const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
-/// Tags of a secret, as on AWS.
-const TAGS_MAX: usize = 50;
 
 pub(crate) async fn create_secret(
     cx: &Context,
@@ -38,14 +37,14 @@ pub(crate) async fn create_secret(
             "Hearth has no managed external secrets, so a secret can't have a Type.",
         ));
     }
-    let name = input.name.unwrap_or_default();
+    let name = input.name;
     names::check(&name)?;
     let value = NewValue::read(
         input.client_request_token,
         input.secret_string,
         input.secret_binary,
     )?;
-    let tags = with_tags(BTreeMap::new(), input.tags)?;
+    let tags = TAGS.create(input.tags)?;
     let now_ms = cx.platform.unix_ms();
     let mut secret = Secret {
         suffix: names::new_suffix(cx),
@@ -116,7 +115,7 @@ pub(crate) async fn describe_secret(
     cx: &Context,
     input: DescribeSecretRequest,
 ) -> Result<DescribeSecretResponse, Error> {
-    let secret = find(cx, &input.secret_id.unwrap_or_default()).await?;
+    let secret = find(cx, &input.secret_id).await?;
     Ok(describe(cx, secret))
 }
 
@@ -188,7 +187,7 @@ pub(crate) async fn update_secret(
         input.secret_string,
         input.secret_binary,
     )?;
-    let id = input.secret_id.unwrap_or_default();
+    let id = input.secret_id;
     for mut plan in cx.attempts() {
         let mut secret = find_active(cx, &id).await?;
         if let Some(description) = &input.description {
@@ -252,7 +251,7 @@ pub(crate) async fn delete_secret(
     let window_ms = recovery_window(&input)?;
     let is_forced = window_ms == 0;
     let end_ms = cx.platform.unix_ms() + window_ms;
-    let id = input.secret_id.unwrap_or_default();
+    let id = input.secret_id;
     let answer = |arn: String, name: &str| DeleteSecretResponse {
         arn: Some(arn),
         name: Some(name.to_owned()),
@@ -293,7 +292,7 @@ pub(crate) async fn restore_secret(
     cx: &Context,
     input: RestoreSecretRequest,
 ) -> Result<RestoreSecretResponse, Error> {
-    let id = input.secret_id.unwrap_or_default();
+    let id = input.secret_id;
     for mut plan in cx.attempts() {
         let mut secret = find(cx, &id).await?;
         secret.value.deletion_ms = None;
@@ -308,40 +307,16 @@ pub(crate) async fn restore_secret(
     Err(too_many_writers())
 }
 
-/// Adds tags to those that a secret has.
-///
-/// # Errors
-/// The secret would have too many tags.
-fn with_tags(
-    mut tags: BTreeMap<String, String>,
-    new: Option<Vec<Tag>>,
-) -> Result<BTreeMap<String, String>, Error> {
-    let new = new.into_iter().flatten();
-    tags.extend(new.map(|tag| (tag.key.unwrap_or_default(), tag.value.unwrap_or_default())));
-    if tags.len() > TAGS_MAX {
-        return Err(invalid_parameter(format!(
-            "A secret can't have more than {TAGS_MAX} tags."
-        )));
-    }
-    Ok(tags)
-}
+pub(crate) const TAGS: TagRules = TagRules::new(|error| match error {
+    TagError::TooMany => invalid_parameter("A secret can't have more than 50 tags."),
+    _ => invalid_parameter(error.to_string()),
+});
 
-pub(crate) async fn tag_resource(cx: &Context, input: TagResourceRequest) -> Result<(), Error> {
-    let id = input.secret_id.unwrap_or_default();
-    let tagged = change(cx, &id, |_, secret| {
-        secret.tags = with_tags(std::mem::take(&mut secret.tags), input.tags.clone())?;
-        secret.value.was_tagged = true;
-        Ok(())
+/// Changes the tags of a secret.
+pub(crate) async fn tags(cx: &Context, request: TagRequest) -> Result<Tags, Error> {
+    let changed = change(cx, &request.resource, |_, secret| {
+        secret.value.was_tagged |= matches!(request.change, Some(TagChange::Set(_)));
+        request.apply(&mut secret.tags)
     });
-    tagged.await.map(drop)
-}
-
-pub(crate) async fn untag_resource(cx: &Context, input: UntagResourceRequest) -> Result<(), Error> {
-    let id = input.secret_id.unwrap_or_default();
-    let keys = input.tag_keys.unwrap_or_default();
-    let untagged = change(cx, &id, |_, secret| {
-        secret.tags.retain(|key, _| !keys.contains(key));
-        Ok(())
-    });
-    untagged.await.map(drop)
+    changed.await.map(|_| Tags::new())
 }

@@ -136,7 +136,7 @@ pub(crate) async fn put_secret_value(
     let text = "You must provide either SecretString or SecretBinary.";
     let value = value.ok_or_else(|| invalid_request(text))?;
     let labels = input.version_stages.unwrap_or_default();
-    let id = input.secret_id.unwrap_or_default();
+    let id = input.secret_id;
     for mut plan in cx.attempts() {
         let mut secret = find_active(cx, &id).await?;
         let is_repeated = value.is_repeated(cx, &secret).await?;
@@ -163,7 +163,7 @@ pub(crate) async fn get_secret_value(
     cx: &Context,
     input: GetSecretValueRequest,
 ) -> Result<GetSecretValueResponse, Error> {
-    let secret = find_active(cx, &input.secret_id.unwrap_or_default()).await?;
+    let secret = find_active(cx, &input.secret_id).await?;
     read(
         cx,
         secret,
@@ -289,7 +289,7 @@ pub(crate) async fn list_secret_version_ids(
     cx: &Context,
     input: ListSecretVersionIdsRequest,
 ) -> Result<ListSecretVersionIdsResponse, Error> {
-    let secret = find(cx, &input.secret_id.unwrap_or_default()).await?;
+    let secret = find(cx, &input.secret_id).await?;
     let limit = list::limit(input.max_results, 100);
     let mut page =
         Sorted::new(input.next_token.as_deref(), true, limit).ok_or_else(list::no_token)?;
@@ -324,8 +324,8 @@ pub(crate) async fn update_secret_version_stage(
     cx: &Context,
     input: UpdateSecretVersionStageRequest,
 ) -> Result<UpdateSecretVersionStageResponse, Error> {
-    let id = input.secret_id.unwrap_or_default();
-    let stage = input.version_stage.unwrap_or_default();
+    let id = input.secret_id;
+    let stage = input.version_stage;
     let from = input.remove_from_version_id.as_deref();
     let to = input.move_to_version_id.as_deref();
     let (secret, ()) = change(cx, &id, |_, secret| {

@@ -16,15 +16,7 @@ pub(crate) struct TopicArn {
 }
 
 /// Reads an ARN of SNS in a member of a request. Returns the owner and the resource.
-fn read<'a>(
-    cx: &Context,
-    member: &str,
-    arn: Option<&'a str>,
-) -> Result<(AccountId, &'a str), Error> {
-    let Some(arn) = arn else {
-        let text = format!("{member} Reason: no value for required parameter");
-        return Err(invalid(text));
-    };
+fn read<'a>(cx: &Context, member: &str, arn: &'a str) -> Result<(AccountId, &'a str), Error> {
     let parts = Arn::parse(arn).ok_or_else(|| {
         let count = (arn.matches(':').count() + 1).min(6);
         let text = format!("{member} Reason: An ARN must have at least 6 elements, not {count}");
@@ -62,7 +54,7 @@ pub(crate) fn named<'a>(
 ///
 /// # Errors
 /// The text is no ARN of a topic in this region.
-pub(crate) fn topic(cx: &Context, member: &str, arn: Option<&str>) -> Result<TopicArn, Error> {
+pub(crate) fn topic(cx: &Context, member: &str, arn: &str) -> Result<TopicArn, Error> {
     let (account, name) = read(cx, member, arn)?;
     Ok(TopicArn {
         account,
@@ -74,7 +66,7 @@ pub(crate) fn topic(cx: &Context, member: &str, arn: Option<&str>) -> Result<Top
 ///
 /// # Errors
 /// The text is no ARN of a subscription in this region.
-pub(crate) fn subscription(cx: &Context, arn: Option<&str>) -> Result<(TopicArn, String), Error> {
+pub(crate) fn subscription(cx: &Context, arn: &str) -> Result<(TopicArn, String), Error> {
     let (account, resource) = read(cx, "SubscriptionArn", arn)?;
     let (name, id) = resource
         .split_once(':')

@@ -42,7 +42,7 @@ impl Entry {
     /// # Errors
     /// Those of AWS for impossible messages.
     pub(crate) fn read(input: PublishInput) -> Result<Self, Error> {
-        let message = input.message.unwrap_or_default();
+        let message = input.message;
         if message.is_empty() {
             return Err(invalid("Empty message"));
         }
@@ -124,7 +124,7 @@ pub(crate) fn batch(entries: Vec<PublishBatchRequestEntry>) -> Result<Vec<(Strin
         let text = "Two or more batch entries in the request have the same Id.";
         return Err(Error::new(codes::BATCH_ENTRY_IDS_NOT_DISTINCT, text));
     }
-    for id in ids.into_iter().flatten() {
+    for id in ids {
         let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_');
         let why = if id.len() > ID_MAX {
             "is too long"
@@ -138,7 +138,7 @@ pub(crate) fn batch(entries: Vec<PublishBatchRequestEntry>) -> Result<Vec<(Strin
     }
     let mut read = Vec::new();
     for entry in entries {
-        let id = entry.id.clone().unwrap_or_default();
+        let id = entry.id.clone();
         let input = PublishInput {
             message: entry.message,
             subject: entry.subject,
@@ -184,7 +184,7 @@ fn texts(message: &str) -> Result<(String, BTreeMap<String, String>), Error> {
 }
 
 fn size((name, value): (&String, &MessageAttributeValue)) -> usize {
-    let kind = value.data_type.as_ref().map_or(0, String::len);
+    let kind = value.data_type.len();
     let text = value.string_value.as_ref().map_or(0, String::len);
     let binary = value.binary_value.as_ref().map_or(0, |binary| binary.len());
     name.len() + kind + text + binary
@@ -196,7 +196,7 @@ fn attribute(name: &str, value: MessageAttributeValue) -> Result<Attribute, Erro
     if let Some(text) = wrong_name(name) {
         return wrong(text);
     }
-    let kind = value.data_type.unwrap_or_default();
+    let kind = value.data_type;
     let base = kind.split('.').next().unwrap_or_default();
     if !["Binary", "Number", "String"].contains(&base) {
         return wrong(format!(

@@ -3,7 +3,7 @@
 //!
 //! This file is the table of operations. `documents` has the stored types.
 //!
-//! - `topics`, `policies`, `tags` and `subscriptions` have the handlers of the control operations.
+//! - `topics`, `policies` and `subscriptions` have the handlers of the control operations.
 //! - `publish` accepts messages, and `deliver` brings them to the subscribers.
 //! - `push` keeps the register of mobile apps and devices, `sms` the settings for text messages.
 //! - `notice` has the forms of a message, `signer` the signatures.
@@ -28,7 +28,6 @@ mod retries;
 mod signer;
 mod sms;
 mod subscriptions;
-mod tags;
 #[cfg(test)]
 mod tests;
 mod topics;
@@ -50,6 +49,7 @@ const PRINCIPAL: &str = "sns.amazonaws.com";
 /// Returns the service with its operations and their handlers.
 pub fn service() -> Service {
     Service::new(&MODEL, |_, _, _| Vec::new())
+        .tagging_on_create("TagResource", &["CreateTopic"])
         .on(topics::create_topic)
         .on(topics::delete_topic)
         .on(topics::get_topic_attributes)
@@ -57,9 +57,11 @@ pub fn service() -> Service {
         .on(topics::list_topics)
         .on(policies::add_permission)
         .on(policies::remove_permission)
-        .on(tags::tag_resource)
-        .on(tags::untag_resource)
-        .on(tags::list_tags_for_resource)
+        .on_tags(
+            &["TagResource", "UntagResource", "ListTagsForResource"],
+            topics::TAGS,
+            |cx, request| Box::pin(topics::tags(cx, request)),
+        )
         .on(subscriptions::subscribe)
         .on(subscriptions::confirm_subscription)
         .on(subscriptions::unsubscribe)

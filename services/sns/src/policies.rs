@@ -57,10 +57,8 @@ pub(crate) fn authorize<'a>(
         let topic = topic.map(|(_, arn)| arn).or_else(|| named("ResourceArn"));
         // A malformed ARN gets its error from the handler.
         let topic = match (topic, named("SubscriptionArn")) {
-            (Some(arn), _) => arn::topic(cx, "TopicArn", Some(arn)).ok(),
-            (None, Some(arn)) => arn::subscription(cx, Some(arn))
-                .ok()
-                .map(|(topic, _)| topic),
+            (Some(arn), _) => arn::topic(cx, "TopicArn", arn).ok(),
+            (None, Some(arn)) => arn::subscription(cx, arn).ok().map(|(topic, _)| topic),
             (None, None) => None,
         };
         let action = format!("sns:{}", operation.name.replace("PublishBatch", "Publish"));
@@ -72,8 +70,7 @@ pub(crate) fn authorize<'a>(
                 (None, Some(arn)) => arn.to_owned(),
                 (None, None) => "*".to_owned(),
             };
-            cx.permissions.check(&action, &resource)?;
-            return cx.check_tag_on_create(&action, &resource, members);
+            return cx.permissions.check(&action, &resource);
         };
         let home = topic.home(cx);
         let view = view(&home, &topic.name).await?;
@@ -185,11 +182,11 @@ fn one_or_many(mut values: Vec<String>) -> Value {
 }
 
 pub(crate) async fn add_permission(cx: &Context, input: AddPermissionInput) -> Result<(), Error> {
-    let arn = arn::topic(cx, "TopicArn", input.topic_arn.as_deref())?;
-    let label = input.label.unwrap_or_default();
-    let actions = input.action_name.unwrap_or_default();
+    let arn = arn::topic(cx, "TopicArn", &input.topic_arn)?;
+    let label = input.label;
+    let actions = input.action_name;
     let is_known = |action: &String| ACTIONS.contains(&&**action) || action == "*";
-    let accounts = input.aws_account_id.unwrap_or_default().into_iter();
+    let accounts = input.aws_account_id.into_iter();
     let principals = accounts
         .map(|account| format!("arn:aws:iam::{account}:root"))
         .collect();
@@ -217,8 +214,8 @@ pub(crate) async fn remove_permission(
     cx: &Context,
     input: RemovePermissionInput,
 ) -> Result<(), Error> {
-    let arn = arn::topic(cx, "TopicArn", input.topic_arn.as_deref())?;
-    let label = input.label.unwrap_or_default();
+    let arn = arn::topic(cx, "TopicArn", &input.topic_arn)?;
+    let label = input.label;
     change(cx, &arn, |statements| {
         statements.retain(|one| one["Sid"] != label.as_str());
         Ok(())

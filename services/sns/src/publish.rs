@@ -224,7 +224,7 @@ fn receiver(cx: &Context, input: &PublishInput) -> Result<TopicArn, Error> {
         let text = "TopicArn or TargetArn Reason: no value for required parameter";
         return Err(invalid(text));
     };
-    arn::topic(cx, member, Some(arn))
+    arn::topic(cx, member, arn)
 }
 
 pub(crate) async fn publish(cx: &Context, input: PublishInput) -> Result<PublishResponse, Error> {
@@ -242,8 +242,8 @@ pub(crate) async fn publish_batch(
     cx: &Context,
     input: PublishBatchInput,
 ) -> Result<PublishBatchResponse, Error> {
-    let arn = arn::topic(cx, "TopicArn", input.topic_arn.as_deref())?;
-    let entries = entries::batch(input.publish_batch_request_entries.unwrap_or_default())?;
+    let arn = arn::topic(cx, "TopicArn", &input.topic_arn)?;
+    let entries = entries::batch(input.publish_batch_request_entries)?;
     let target = target(cx, arn).await?;
     for (_, entry) in &entries {
         entry.check_order(&target.view.topic)?;

@@ -80,10 +80,10 @@ fn no_device() -> Error {
 fn document<'a>(
     cx: &Context,
     (member, kind): (&str, &str),
-    arn: Option<&'a str>,
+    arn: &'a str,
 ) -> Result<&'a str, Error> {
     arn::topic(cx, member, arn)?;
-    let name = arn.unwrap_or_default().strip_prefix(&arn_of(cx, kind));
+    let name = arn.strip_prefix(&arn_of(cx, kind));
     name.ok_or_else(|| {
         invalid(format!(
             "{member} Reason: Wrong number of slashes in relative portion of the ARN."
@@ -118,17 +118,14 @@ pub(crate) async fn create_application(
     cx: &Context,
     input: CreatePlatformApplicationInput,
 ) -> Result<CreatePlatformApplicationResponse, Error> {
-    let (name, platform) = (
-        input.name.unwrap_or_default(),
-        input.platform.unwrap_or_default(),
-    );
+    let (name, platform) = (input.name, input.platform);
     check_name(&name)?;
     if !PLATFORMS.contains(&&*platform) {
         return Err(invalid(format!(
             "Platform Reason: {platform} is not supported"
         )));
     }
-    let (mut attributes, secrets) = split(input.attributes.unwrap_or_default());
+    let (mut attributes, secrets) = split(input.attributes);
     let has = |name: &str| secrets.contains_key(name);
     let wrong = match (has("PlatformPrincipal"), has("PlatformCredential")) {
         (true, false) => Some("PlatformPrincipal attribute provided without PlatformCredential"),
@@ -177,7 +174,7 @@ pub(crate) async fn delete_application(
     cx: &Context,
     input: DeletePlatformApplicationInput,
 ) -> Result<(), Error> {
-    let name = document(cx, APP, input.platform_application_arn.as_deref())?;
+    let name = document(cx, APP, &input.platform_application_arn)?;
     let prefix = format!("{name}/");
     loop {
         let mut plan = cx.attempts().next().ok_or_else(too_many_writers)?;
@@ -201,7 +198,7 @@ pub(crate) async fn get_application(
     cx: &Context,
     input: GetPlatformApplicationAttributesInput,
 ) -> Result<GetPlatformApplicationAttributesResponse, Error> {
-    let name = document(cx, APP, input.platform_application_arn.as_deref())?;
+    let name = document(cx, APP, &input.platform_application_arn)?;
     let found = cx.get::<App>(name).await?.ok_or_else(no_app)?;
     Ok(GetPlatformApplicationAttributesResponse {
         attributes: Some(found.value.attributes),
@@ -212,8 +209,8 @@ pub(crate) async fn set_application(
     cx: &Context,
     input: SetPlatformApplicationAttributesInput,
 ) -> Result<(), Error> {
-    let name = document(cx, APP, input.platform_application_arn.as_deref())?;
-    let (attributes, secrets) = split(input.attributes.unwrap_or_default());
+    let name = document(cx, APP, &input.platform_application_arn)?;
+    let (attributes, secrets) = split(input.attributes);
     let changed = cx.update(name, |found: &mut Found<App>| {
         found.value.attributes.extend(attributes.clone());
         let known = found.secret.as_deref().unwrap_or("{}");
@@ -263,8 +260,8 @@ pub(crate) async fn create_endpoint(
     cx: &Context,
     input: CreatePlatformEndpointInput,
 ) -> Result<CreateEndpointResponse, Error> {
-    let app = document(cx, APP, input.platform_application_arn.as_deref())?;
-    let token = input.token.unwrap_or_default();
+    let app = document(cx, APP, &input.platform_application_arn)?;
+    let token = input.token;
     let mut attributes = Attributes::from([("Enabled".to_owned(), "true".to_owned())]);
     attributes.extend(
         input
@@ -334,7 +331,7 @@ pub(crate) async fn refusal(cx: &Context, name: &str) -> Result<Error, Error> {
 }
 
 pub(crate) async fn delete_endpoint(cx: &Context, input: DeleteEndpointInput) -> Result<(), Error> {
-    let name = document(cx, DEVICE, input.endpoint_arn.as_deref())?;
+    let name = document(cx, DEVICE, &input.endpoint_arn)?;
     let mut plan = cx.attempts().next().ok_or_else(too_many_writers)?;
     plan.remove::<Device>(name);
     cx.commit(plan).await.map(drop)
@@ -344,7 +341,7 @@ pub(crate) async fn get_endpoint(
     cx: &Context,
     input: GetEndpointAttributesInput,
 ) -> Result<GetEndpointAttributesResponse, Error> {
-    let name = document(cx, DEVICE, input.endpoint_arn.as_deref())?;
+    let name = document(cx, DEVICE, &input.endpoint_arn)?;
     let found = cx.get::<Device>(name).await?.ok_or_else(no_device)?;
     Ok(GetEndpointAttributesResponse {
         attributes: Some(found.value.attributes),
@@ -355,8 +352,8 @@ pub(crate) async fn set_endpoint(
     cx: &Context,
     input: SetEndpointAttributesInput,
 ) -> Result<(), Error> {
-    let name = document(cx, DEVICE, input.endpoint_arn.as_deref())?;
-    let attributes = input.attributes.unwrap_or_default();
+    let name = document(cx, DEVICE, &input.endpoint_arn)?;
+    let attributes = input.attributes;
     check_device(&attributes)?;
     let changed = cx.update(name, |found: &mut Found<Device>| {
         found.value.attributes.extend(attributes.clone());
@@ -369,7 +366,7 @@ pub(crate) async fn list_endpoints(
     cx: &Context,
     input: ListEndpointsByPlatformApplicationInput,
 ) -> Result<ListEndpointsByPlatformApplicationResponse, Error> {
-    let app = document(cx, APP, input.platform_application_arn.as_deref())?;
+    let app = document(cx, APP, &input.platform_application_arn)?;
     cx.get::<App>(app).await?.ok_or_else(no_app)?;
     let after = after(input.next_token.as_deref())?;
     let show = |found: Found<Device>| {

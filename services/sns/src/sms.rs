@@ -60,7 +60,7 @@ pub(crate) async fn set(
     cx: &Context,
     input: SetSMSAttributesInput,
 ) -> Result<SetSMSAttributesResponse, Error> {
-    let wanted = input.attributes.unwrap_or_default();
+    let wanted = input.attributes;
     for (name, value) in &wanted {
         let checked = check(name, value);
         checked.map_err(|why| Error::new(codes::INVALID_PARAMETER, why))?;

@@ -96,11 +96,8 @@ pub(crate) async fn subscribe(
     cx: &Context,
     input: SubscribeInput,
 ) -> Result<SubscribeResponse, Error> {
-    let (arn, topic) = topics::find(cx, "TopicArn", input.topic_arn.as_deref()).await?;
-    let (protocol, endpoint) = (
-        input.protocol.unwrap_or_default(),
-        input.endpoint.unwrap_or_default(),
-    );
+    let (arn, topic) = topics::find(cx, "TopicArn", &input.topic_arn).await?;
+    let (protocol, endpoint) = (input.protocol, input.endpoint.unwrap_or_default());
     let is_fifo = topic.value.is_fifo();
     let asked = input.attributes.unwrap_or_default();
     let wanted = settings(&asked, endpoint.ends_with(".fifo"))?;
@@ -190,9 +187,9 @@ pub(crate) async fn confirm(
     input: ConfirmSubscriptionInput,
     is_signed: bool,
 ) -> Result<ConfirmSubscriptionResponse, Error> {
-    let arn = arn::topic(cx, "TopicArn", input.topic_arn.as_deref());
+    let arn = arn::topic(cx, "TopicArn", &input.topic_arn);
     let arn = arn.map_err(|_| invalid("Topic"))?;
-    let token = input.token.unwrap_or_default();
+    let token = input.token;
     let name = format!("{}/{}", arn.name, id_in(&token)?);
     let home = &arn.home(cx);
     let is_guarded = is_signed && input.authenticate_on_unsubscribe.as_deref() == Some("true");
@@ -260,7 +257,7 @@ pub(crate) async fn cancel(
     input: UnsubscribeInput,
     is_signed: bool,
 ) -> Result<(), Error> {
-    let (arn, id) = arn::subscription(cx, input.subscription_arn.as_deref())?;
+    let (arn, id) = arn::subscription(cx, &input.subscription_arn)?;
     let (home, name) = (&arn.home(cx), format!("{}/{id}", arn.name));
     for mut plan in home.attempts() {
         let Some(found) = home.get::<Subscription>(&name).await? else {
@@ -310,7 +307,7 @@ pub(crate) async fn get_subscription_attributes(
     cx: &Context,
     input: GetSubscriptionAttributesInput,
 ) -> Result<GetSubscriptionAttributesResponse, Error> {
-    let (arn, id) = arn::subscription(cx, input.subscription_arn.as_deref())?;
+    let (arn, id) = arn::subscription(cx, &input.subscription_arn)?;
     let (home, name) = (&arn.home(cx), format!("{}/{id}", arn.name));
     let found = home.get::<Subscription>(&name).await?;
     let subscription = found.ok_or_else(no_subscription)?.value;
@@ -329,8 +326,8 @@ pub(crate) async fn set_subscription_attributes(
     cx: &Context,
     input: SetSubscriptionAttributesInput,
 ) -> Result<(), Error> {
-    let (arn, id) = arn::subscription(cx, input.subscription_arn.as_deref())?;
-    let attribute = input.attribute_name.unwrap_or_default();
+    let (arn, id) = arn::subscription(cx, &input.subscription_arn)?;
+    let attribute = input.attribute_name;
     let value = input.attribute_value.unwrap_or_default();
     let home = &arn.home(cx);
     if attribute == ROLE {
@@ -377,7 +374,7 @@ pub(crate) async fn list_subscriptions_by_topic(
     cx: &Context,
     input: ListSubscriptionsByTopicInput,
 ) -> Result<ListSubscriptionsByTopicResponse, Error> {
-    let (arn, _) = topics::find(cx, "TopicArn", input.topic_arn.as_deref()).await?;
+    let (arn, _) = topics::find(cx, "TopicArn", &input.topic_arn).await?;
     let after = after(input.next_token.as_deref())?;
     let home = &arn.home(cx);
     let shown = |found: Found<Subscription>| Some(show(home, &found));

@@ -1,8 +1,8 @@
 //! Topics: their life and their attributes.
 
-use std::collections::BTreeMap;
-
-use hearth_kit::{Context, Error, Found, New, too_many_writers};
+use hearth_kit::{
+    Context, Error, Found, New, TagError, TagRequest, TagRules, Tags, too_many_writers,
+};
 
 use crate::arn::{self, TopicArn};
 use crate::attributes::{self, Attributes};
@@ -12,7 +12,7 @@ use crate::model::{
     GetTopicAttributesResponse, ListTopicsInput, ListTopicsResponse, SetTopicAttributesInput,
     Topic as ShownTopic, codes,
 };
-use crate::{after, invalid, no_topic, policies, tags};
+use crate::{after, invalid, no_topic, policies};
 
 /// Topics in a page of a list.
 const PAGE: usize = 100;
@@ -28,7 +28,7 @@ pub(crate) fn arn_of(cx: &Context, name: &str) -> String {
 pub(crate) async fn find(
     cx: &Context,
     member: &str,
-    arn: Option<&str>,
+    arn: &str,
 ) -> Result<(TopicArn, Found<Topic>), Error> {
     let arn = arn::topic(cx, member, arn)?;
     let found = arn.home(cx).get::<Topic>(&arn.name).await?;
@@ -57,7 +57,7 @@ pub(crate) async fn create_topic(
             "DataProtectionPolicy Reason: Hearth does not look for personal data in messages";
         return Err(invalid(text));
     }
-    let name = input.name.unwrap_or_default();
+    let name = input.name;
     let asked = input.attributes.unwrap_or_default();
     let mut wanted = Attributes::new();
     for (attribute, value) in &asked {
@@ -71,7 +71,7 @@ pub(crate) async fn create_topic(
     if let Some(policy) = wanted.get("Policy") {
         policies::check(policy, &arn)?;
     }
-    let tags = tags::read(&BTreeMap::new(), input.tags.as_deref().unwrap_or_default())?;
+    let tags = TAGS.create(input.tags)?;
     let topic = Topic {
         id: cx.uuid(),
         attributes: wanted,
@@ -117,7 +117,7 @@ pub(crate) async fn create_topic(
 
 /// Deletes a topic with its subscriptions. A topic that does not exist is no error.
 pub(crate) async fn delete_topic(cx: &Context, input: DeleteTopicInput) -> Result<(), Error> {
-    let arn = arn::topic(cx, "TopicArn", input.topic_arn.as_deref())?;
+    let arn = arn::topic(cx, "TopicArn", &input.topic_arn)?;
     let cx = &arn.home(cx);
     let prefix = format!("{}/", arn.name);
     // The subscriptions go first. So a topic that is made anew never has old ones.
@@ -151,7 +151,7 @@ pub(crate) async fn get_topic_attributes(
     cx: &Context,
     input: GetTopicAttributesInput,
 ) -> Result<GetTopicAttributesResponse, Error> {
-    let (arn, found) = find(cx, "TopicArn", input.topic_arn.as_deref()).await?;
+    let (arn, found) = find(cx, "TopicArn", &input.topic_arn).await?;
     let cx = &arn.home(cx);
     let (mut confirmed, mut pending) = (0_u64, 0_u64);
     let count = |one: Found<Subscription>| match one.value.is_confirmed {
@@ -177,8 +177,8 @@ pub(crate) async fn set_topic_attributes(
     cx: &Context,
     input: SetTopicAttributesInput,
 ) -> Result<(), Error> {
-    let arn = arn::topic(cx, "TopicArn", input.topic_arn.as_deref())?;
-    let name = input.attribute_name.unwrap_or_default();
+    let arn = arn::topic(cx, "TopicArn", &input.topic_arn)?;
+    let name = input.attribute_name;
     let value = input.attribute_value.unwrap_or_default();
     let cx = &arn.home(cx);
     if name == "Policy" && !value.is_empty() {
@@ -207,4 +207,24 @@ pub(crate) async fn list_topics(
         topics: Some(topics),
         next_token,
     })
+}
+
+pub(crate) const TAGS: TagRules = TagRules::new(|error| match error {
+    TagError::TooMany => {
+        let text = "Could not complete request: tag quota of per resource exceeded";
+        Error::new(codes::TAG_LIMIT_EXCEEDED, text)
+    }
+    TagError::Duplicate => invalid("Duplicated keys are not allowed."),
+    _ => invalid(error.to_string()),
+})
+.with_unique_keys();
+
+/// Changes or lists the tags of a topic.
+pub(crate) async fn tags(cx: &Context, request: TagRequest) -> Result<Tags, Error> {
+    let arn = arn::topic(cx, "ResourceArn", &request.resource)?;
+    let tags = arn
+        .home(cx)
+        .apply_tags::<Topic>(&arn.name, &request)
+        .await?;
+    tags.ok_or_else(|| Error::new(codes::RESOURCE_NOT_FOUND, "Resource does not exist"))
 }

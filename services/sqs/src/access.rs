@@ -27,7 +27,7 @@ const SHARED: [&str; 8] = [
 fn named(cx: &Context, members: &Members) -> Option<Address> {
     let text = |member: &str| members.named.get(member).and_then(Value::as_str);
     if let Some(url) = text("QueueUrl") {
-        return Address::of_url(cx, Some(url)).ok();
+        return Address::of_url(cx, url).ok();
     }
     if let Some(arn) = text("SourceArn") {
         return Address::of_arn(arn);
@@ -61,10 +61,7 @@ pub(crate) fn authorize<'a>(
             {
                 cx.permissions.check(&action, &address.arn(cx))
             }
-            Some(address) => {
-                ask(cx, &action, &address).await?;
-                cx.check_tag_on_create(&action, &address.arn(cx), members)
-            }
+            Some(address) => ask(cx, &action, &address).await,
             None => cx.permissions.check(&action, "*"),
         }
     })

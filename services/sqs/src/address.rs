@@ -22,9 +22,10 @@ pub(crate) struct Address {
 impl Address {
     /// Reads the URL of a queue: `http://HOST/ACCOUNT/NAME`. Each client has its own host. AWS also
     /// takes the name alone, of a queue of the caller's account.
-    pub(crate) fn of_url(cx: &Context, url: Option<&str>) -> Result<Self, Error> {
-        let url = url.filter(|url| !url.is_empty());
-        let url = url.ok_or_else(|| missing("QueueUrl"))?;
+    pub(crate) fn of_url(cx: &Context, url: &str) -> Result<Self, Error> {
+        if url.is_empty() {
+            return Err(missing("QueueUrl"));
+        }
         Self::read(url, cx.account()).ok_or_else(|| {
             let text = format!("The address {url} is not valid for this endpoint.");
             Error::new(codes::INVALID_ADDRESS, text)

@@ -35,7 +35,7 @@ impl Stored for Deleted {
 /// Deletes a queue with its messages. Those that other gateways accept a moment later are deleted
 /// too. If the gateway is lost before that, the messages go after the retention period.
 pub(crate) async fn delete_queue(cx: &Context, input: DeleteQueueRequest) -> Result<(), Error> {
-    let address = Address::of_url(cx, input.queue_url.as_deref())?;
+    let address = Address::of_url(cx, &input.queue_url)?;
     let home = address.home(cx);
     for mut plan in home.attempts() {
         let found = home.get::<Queue>(&address.name).await?;

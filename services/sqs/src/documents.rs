@@ -130,10 +130,7 @@ pub(crate) async fn view(cx: &Context, address: &Address) -> Result<Option<Arc<Q
 ///
 /// # Errors
 /// There is no such queue.
-pub(crate) async fn of_url(
-    cx: &Context,
-    url: Option<&str>,
-) -> Result<(Address, Arc<QueueView>), Error> {
+pub(crate) async fn of_url(cx: &Context, url: &str) -> Result<(Address, Arc<QueueView>), Error> {
     let address = Address::of_url(cx, url)?;
     let view = view(cx, &address).await?.ok_or_else(no_queue)?;
     Ok((address, view))

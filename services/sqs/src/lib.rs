@@ -5,7 +5,7 @@
 //! their target: a send appends, a receive leases, a visibility timeout is the end of a lease.
 //!
 //! - `address`, `attributes`, `redrive`, `envelope`, `batch`: rules without IO;
-//! - `queues`, `deletion`, `tags`, `access`: queues, and who may use them;
+//! - `queues`, `deletion`, `permissions`, `access`: queues, and who may use them;
 //! - `send`, `receive`, `receipts`: the way of messages;
 //! - `moves`: tasks that empty a dead-letter queue;
 //! - `metrics`: the values that CloudWatch shows.
@@ -21,12 +21,12 @@ mod errors;
 mod metrics;
 pub mod model;
 mod moves;
+mod permissions;
 mod queues;
 mod receipts;
 mod receive;
 mod redrive;
 mod send;
-mod tags;
 #[cfg(test)]
 mod tests;
 
@@ -68,6 +68,7 @@ static FORMS: Flat = Flat {
 /// Returns the service with its operations and their handlers.
 pub fn service() -> Service {
     Service::new(&MODEL, |_, _, _| Vec::new())
+        .tagging_on_create("TagQueue", &["CreateQueue"])
         .authorizing(access::authorize)
         .tagged(|cx, arn| Box::pin(cx.tags::<documents::Queue>(arn.resource)))
         .validating(validate)
@@ -94,11 +95,12 @@ pub fn service() -> Service {
         .on(receive::receive_message)
         .on(send::send_message)
         .on(send::send_message_batch)
-        .on(tags::add_permission)
-        .on(tags::list_queue_tags)
-        .on(tags::remove_permission)
-        .on(tags::tag_queue)
-        .on(tags::untag_queue)
+        .on(permissions::add_permission)
+        .on(queues::list_queue_tags)
+        .on(permissions::remove_permission)
+        .on_tags(&["TagQueue", "UntagQueue"], queues::TAGS, |cx, request| {
+            Box::pin(queues::tags(cx, request))
+        })
 }
 
 /// Checks that a request has its required members. The handlers check the values, with texts of

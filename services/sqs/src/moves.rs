@@ -20,7 +20,7 @@ use crate::access::ask;
 use crate::address::Address;
 use crate::deletion;
 use crate::documents::{self, MoveTask, Queue, Status};
-use crate::errors::{invalid, missing, not_found, of_log, unfit};
+use crate::errors::{invalid, not_found, of_log, unfit};
 use crate::model::{
     CancelMessageMoveTaskRequest, CancelMessageMoveTaskResult, ListMessageMoveTasksRequest,
     ListMessageMoveTasksResult, ListMessageMoveTasksResultEntry, StartMessageMoveTaskRequest,
@@ -114,7 +114,6 @@ pub(crate) async fn start_message_move_task(
     input: StartMessageMoveTaskRequest,
 ) -> Result<StartMessageMoveTaskResult, Error> {
     let arn = input.source_arn.clone();
-    let arn = arn.ok_or_else(|| missing("SourceArn"))?;
     let source = existing(cx, &arn, "SourceArn").await?;
     check_start(cx, (&source, &arn), &input).await?;
     let view = documents::view(cx, &source)
@@ -196,7 +195,7 @@ pub(crate) async fn list_message_move_tasks(
     cx: &Context,
     input: ListMessageMoveTasksRequest,
 ) -> Result<ListMessageMoveTasksResult, Error> {
-    let arn = input.source_arn.ok_or_else(|| missing("SourceArn"))?;
+    let arn = input.source_arn;
     let source = existing(cx, &arn, "SourceArn").await?;
     let count = usize::try_from(input.max_results.unwrap_or(1))
         .unwrap_or(1)
@@ -235,7 +234,7 @@ pub(crate) async fn cancel_message_move_task(
     cx: &Context,
     input: CancelMessageMoveTaskRequest,
 ) -> Result<CancelMessageMoveTaskResult, Error> {
-    let text = input.task_handle.ok_or_else(|| missing("TaskHandle"))?;
+    let text = input.task_handle;
     let named = read_handle(&text);
     let (id, arn) = named.ok_or_else(|| invalid("Value for parameter TaskHandle is invalid."))?;
     let source = existing(cx, &arn, "SourceArn").await?;

@@ -1,8 +1,9 @@
 //! Queues: creation, attributes, lists and deletion.
 
-use std::collections::BTreeMap;
-
-use hearth_kit::{Context, Error, Found, New, page, too_many_writers};
+use hearth_kit::{
+    Context, Error, Found, New, TagChange, TagError, TagRequest, TagRules, Tags, page,
+    too_many_writers,
+};
 
 use crate::address::{Address, check_name};
 use crate::attributes::{self, Attributes};
@@ -11,11 +12,11 @@ use crate::errors::{invalid, missing, no_queue, of_log, other_queue_exists, unfi
 use crate::model::{
     CreateQueueRequest, CreateQueueResult, GetQueueAttributesRequest, GetQueueAttributesResult,
     GetQueueUrlRequest, GetQueueUrlResult, ListDeadLetterSourceQueuesRequest,
-    ListDeadLetterSourceQueuesResult, ListQueuesRequest, ListQueuesResult, PurgeQueueRequest,
-    SetQueueAttributesRequest,
+    ListDeadLetterSourceQueuesResult, ListQueueTagsRequest, ListQueueTagsResult, ListQueuesRequest,
+    ListQueuesResult, PurgeQueueRequest, SetQueueAttributesRequest,
 };
 use crate::redrive::Redrive;
-use crate::{deletion, metrics, tags};
+use crate::{deletion, metrics};
 
 /// The most queues of a page.
 const PAGE_MAX: usize = 1_000;
@@ -25,7 +26,7 @@ pub(crate) async fn create_queue(
     cx: &Context,
     input: CreateQueueRequest,
 ) -> Result<CreateQueueResult, Error> {
-    let name = input.queue_name.unwrap_or_default();
+    let name = input.queue_name;
     let given = input.attributes.unwrap_or_default();
     let is_fifo = given
         .get("FifoQueue")
@@ -37,8 +38,7 @@ pub(crate) async fn create_queue(
     };
     let queue_url = Some(address.url(cx));
     let given = attributes::check(&given, is_fifo)?;
-    let tags = input.tags.unwrap_or_default();
-    tags::check(&tags)?;
+    let tags = TAGS.create(input.tags)?;
     for mut plan in cx.attempts() {
         if let Some(found) = cx.get::<Queue>(&address.name).await? {
             let known = &found.value.attributes;
@@ -114,8 +114,8 @@ pub(crate) async fn set_queue_attributes(
     cx: &Context,
     input: SetQueueAttributesRequest,
 ) -> Result<(), Error> {
-    let address = Address::of_url(cx, input.queue_url.as_deref())?;
-    let given = input.attributes.ok_or_else(|| missing("Attribute.Name"))?;
+    let address = Address::of_url(cx, &input.queue_url)?;
+    let given = input.attributes;
     let given = attributes::check(&given, address.is_fifo())?;
     check_redrive(cx, &address, &given_only(&given, "RedrivePolicy")).await?;
     change(cx, &address, |attributes| {
@@ -153,7 +153,7 @@ pub(crate) async fn get_queue_attributes(
     cx: &Context,
     input: GetQueueAttributesRequest,
 ) -> Result<GetQueueAttributesResult, Error> {
-    let address = Address::of_url(cx, input.queue_url.as_deref())?;
+    let address = Address::of_url(cx, &input.queue_url)?;
     let found = address.home(cx).get::<Queue>(&address.name).await?;
     let queue = found.ok_or_else(no_queue)?.value;
     let names = input.attribute_names.unwrap_or_default();
@@ -198,8 +198,10 @@ pub(crate) async fn get_queue_url(
     cx: &Context,
     input: GetQueueUrlRequest,
 ) -> Result<GetQueueUrlResult, Error> {
-    let name = input.queue_name.filter(|name| !name.is_empty());
-    let name = name.ok_or_else(|| missing("QueueName"))?;
+    let name = input.queue_name;
+    if name.is_empty() {
+        return Err(missing("QueueName"));
+    }
     let account = match input.queue_owner_aws_account_id {
         Some(id) => id.parse().map_err(|_| no_queue())?,
         None => cx.account().clone(),
@@ -259,7 +261,7 @@ pub(crate) async fn list_dead_letter_source_queues(
     cx: &Context,
     input: ListDeadLetterSourceQueuesRequest,
 ) -> Result<ListDeadLetterSourceQueuesResult, Error> {
-    let (address, _) = documents::of_url(cx, input.queue_url.as_deref()).await?;
+    let (address, _) = documents::of_url(cx, &input.queue_url).await?;
     let (after, limit) = page_of(input.next_token.as_deref(), input.max_results)?;
     let arn = address.arn(cx);
     let home = address.home(cx);
@@ -279,10 +281,41 @@ pub(crate) fn is_source(queue: &Queue, arn: &str) -> bool {
 }
 
 pub(crate) async fn purge_queue(cx: &Context, input: PurgeQueueRequest) -> Result<(), Error> {
-    let (address, view) = documents::of_url(cx, input.queue_url.as_deref()).await?;
+    let (address, view) = documents::of_url(cx, &input.queue_url).await?;
     let target = view.queue.target(&address);
     cx.platform.messages().purge(&target).await.map_err(of_log)
 }
 
-/// The tags of a queue by key.
-pub(crate) type Tags = BTreeMap<String, String>;
+pub(crate) async fn list_queue_tags(
+    cx: &Context,
+    input: ListQueueTagsRequest,
+) -> Result<ListQueueTagsResult, Error> {
+    let address = Address::of_url(cx, &input.queue_url)?;
+    let found = address.home(cx).get::<Queue>(&address.name).await?;
+    let tags = found.ok_or_else(no_queue)?.tags;
+    let tags = (!tags.is_empty()).then_some(tags);
+    Ok(ListQueueTagsResult { tags })
+}
+
+pub(crate) const TAGS: TagRules = TagRules::new(|error| match error {
+    TagError::TooMany => invalid("Too many tags added for queue. Maximum is 50."),
+    TagError::Length(key) => unfit(
+        &key,
+        "Tag",
+        "A key has 1 to 128 characters, and a value up to 256.",
+    ),
+    _ => invalid(error.to_string()),
+});
+
+/// Changes the tags of a queue.
+pub(crate) async fn tags(cx: &Context, request: TagRequest) -> Result<Tags, Error> {
+    if request.change == Some(TagChange::Set(Vec::new())) {
+        return Err(missing("Tags"));
+    }
+    let address = Address::of_url(cx, &request.resource)?;
+    address
+        .home(cx)
+        .apply_tags::<Queue>(&address.name, &request)
+        .await?
+        .ok_or_else(no_queue)
+}

@@ -81,14 +81,10 @@ pub(crate) fn handle(leased: &Leased, queue_id: &str) -> String {
 }
 
 /// Takes a step of one message. Returns whether it was taken.
-async fn take(
-    cx: &Context,
-    view: &QueueView,
-    handle: Option<&str>,
-    step: Step,
-) -> Result<bool, Error> {
-    let handle = handle.filter(|handle| !handle.is_empty());
-    let handle = handle.ok_or_else(|| missing("ReceiptHandle"))?;
+async fn take(cx: &Context, view: &QueueView, handle: &str, step: Step) -> Result<bool, Error> {
+    if handle.is_empty() {
+        return Err(missing("ReceiptHandle"));
+    }
     let receipt = Receipt::read(handle, &view.queue.id).ok_or_else(|| {
         let text = format!("The input receipt handle \"{handle}\" is not a valid receipt handle.");
         Error::new(codes::RECEIPT_HANDLE_IS_INVALID, text)
@@ -104,7 +100,7 @@ async fn take(
 async fn delete(
     cx: &Context,
     (address, view): (&Address, &QueueView),
-    handle: Option<&str>,
+    handle: &str,
 ) -> Result<(), Error> {
     let in_time = address.is_fifo();
     let is_deleted = take(cx, view, handle, Step::Delete { in_time }).await?;
@@ -113,7 +109,6 @@ async fn delete(
         metrics::count(cx, (&address.account, &address.name), &deleted);
     }
     if in_time && !is_deleted {
-        let handle = handle.unwrap_or_default();
         return Err(unfit(
             handle,
             "ReceiptHandle",
@@ -126,7 +121,7 @@ async fn delete(
 async fn hide(
     cx: &Context,
     view: &QueueView,
-    handle: Option<&str>,
+    handle: &str,
     seconds: Option<i32>,
 ) -> Result<(), Error> {
     let seconds = seconds.ok_or_else(|| missing("VisibilityTimeout"))?;
@@ -136,7 +131,7 @@ async fn hide(
         return Ok(());
     }
     let reason = "Message does not exist or is not available for visibility timeout change.";
-    Err(unfit(handle.unwrap_or_default(), "ReceiptHandle", reason))
+    Err(unfit(handle, "ReceiptHandle", reason))
 }
 
 /// Returns a visibility timeout in milliseconds.
@@ -149,23 +144,23 @@ pub(crate) fn hidden_ms(seconds: i32) -> Result<u64, Error> {
 }
 
 pub(crate) async fn delete_message(cx: &Context, input: DeleteMessageRequest) -> Result<(), Error> {
-    let (address, view) = documents::of_url(cx, input.queue_url.as_deref()).await?;
-    delete(cx, (&address, &view), input.receipt_handle.as_deref()).await
+    let (address, view) = documents::of_url(cx, &input.queue_url).await?;
+    delete(cx, (&address, &view), &input.receipt_handle).await
 }
 
 pub(crate) async fn delete_message_batch(
     cx: &Context,
     input: DeleteMessageBatchRequest,
 ) -> Result<DeleteMessageBatchResult, Error> {
-    let (address, view) = documents::of_url(cx, input.queue_url.as_deref()).await?;
-    let entries = input.entries.unwrap_or_default();
+    let (address, view) = documents::of_url(cx, &input.queue_url).await?;
+    let entries = input.entries;
     batch::check(
         "DeleteMessageBatchRequestEntry",
         entries.iter().map(|entry| entry.id.as_deref()),
     )?;
     let of = (&address, &*view);
     let deleting = entries.into_iter().map(|entry| async move {
-        let deleted = delete(cx, of, entry.receipt_handle.as_deref()).await;
+        let deleted = delete(cx, of, entry.receipt_handle.as_deref().unwrap_or_default()).await;
         let id = entry.id.clone();
         (
             entry.id,
@@ -180,12 +175,12 @@ pub(crate) async fn change_message_visibility(
     cx: &Context,
     input: ChangeMessageVisibilityRequest,
 ) -> Result<(), Error> {
-    let (_, view) = documents::of_url(cx, input.queue_url.as_deref()).await?;
+    let (_, view) = documents::of_url(cx, &input.queue_url).await?;
     hide(
         cx,
         &view,
-        input.receipt_handle.as_deref(),
-        input.visibility_timeout,
+        &input.receipt_handle,
+        Some(input.visibility_timeout),
     )
     .await
 }
@@ -194,13 +189,16 @@ pub(crate) async fn change_message_visibility_batch(
     cx: &Context,
     input: ChangeMessageVisibilityBatchRequest,
 ) -> Result<ChangeMessageVisibilityBatchResult, Error> {
-    let (_, view) = documents::of_url(cx, input.queue_url.as_deref()).await?;
-    let entries = input.entries.unwrap_or_default();
+    let (_, view) = documents::of_url(cx, &input.queue_url).await?;
+    let entries = input.entries;
     let ids = entries.iter().map(|entry| entry.id.as_deref());
     batch::check("ChangeMessageVisibilityBatchRequestEntry", ids)?;
     let view = &*view;
     let hiding = entries.into_iter().map(|entry| async move {
-        let (handle, seconds) = (entry.receipt_handle.as_deref(), entry.visibility_timeout);
+        let (handle, seconds) = (
+            entry.receipt_handle.as_deref().unwrap_or_default(),
+            entry.visibility_timeout,
+        );
         let hidden = hide(cx, view, handle, seconds).await;
         let id = entry.id.clone();
         (

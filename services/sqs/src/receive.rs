@@ -44,7 +44,7 @@ pub(crate) async fn receive_message(
     cx: &Context,
     input: ReceiveMessageRequest,
 ) -> Result<ReceiveMessageResult, Error> {
-    let (address, view) = documents::of_url(cx, input.queue_url.as_deref()).await?;
+    let (address, view) = documents::of_url(cx, &input.queue_url).await?;
     check_key(cx, &address, &view, KeyUse::Decrypt).await?;
     let received = receive(cx, (&address, &view), &input).await?;
     let counted = match received.messages.as_ref().map_or(0, Vec::len) {

@@ -49,11 +49,11 @@ pub(crate) async fn send_message(
     cx: &Context,
     input: SendMessageRequest,
 ) -> Result<SendMessageResult, Error> {
-    let (address, view) = documents::of_url(cx, input.queue_url.as_deref()).await?;
+    let (address, view) = documents::of_url(cx, &input.queue_url).await?;
     check_key(cx, &address, &view, KeyUse::GenerateDataKey).await?;
     let entry = SendMessageBatchRequestEntry {
         id: None,
-        message_body: input.message_body,
+        message_body: Some(input.message_body),
         delay_seconds: input.delay_seconds,
         message_attributes: input.message_attributes,
         message_system_attributes: input.message_system_attributes,
@@ -75,9 +75,9 @@ pub(crate) async fn send_message_batch(
     cx: &Context,
     input: SendMessageBatchRequest,
 ) -> Result<SendMessageBatchResult, Error> {
-    let (address, view) = documents::of_url(cx, input.queue_url.as_deref()).await?;
+    let (address, view) = documents::of_url(cx, &input.queue_url).await?;
     check_key(cx, &address, &view, KeyUse::GenerateDataKey).await?;
-    let entries = input.entries.unwrap_or_default();
+    let entries = input.entries;
     batch::check(
         "SendMessageBatchRequestEntry",
         entries.iter().map(|entry| entry.id.as_deref()),

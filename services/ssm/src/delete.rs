@@ -16,7 +16,7 @@ pub(crate) async fn delete_parameter(
     cx: &Context,
     input: DeleteParameterRequest,
 ) -> Result<DeleteParameterResult, Error> {
-    let name = input.name.as_deref().unwrap_or_default();
+    let name = input.name.as_str();
     let name = Reference::whole(cx.scope(), name)?;
     match delete(cx, &name).await? {
         true => Ok(DeleteParameterResult::default()),
@@ -29,7 +29,7 @@ pub(crate) async fn delete_parameters(
     cx: &Context,
     input: DeleteParametersRequest,
 ) -> Result<DeleteParametersResult, Error> {
-    let names: BTreeSet<String> = input.names.unwrap_or_default().into_iter().collect();
+    let names: BTreeSet<String> = input.names.into_iter().collect();
     let (mut deleted, mut missing) = (Vec::new(), Vec::new());
     for text in names {
         let is_deleted = match Reference::whole(cx.scope(), &text) {

@@ -93,7 +93,7 @@ impl Filters {
 
 impl Filter {
     fn new(list: List, filter: ParameterStringFilter) -> Result<Self, Error> {
-        let key = filter.key.unwrap_or_default();
+        let key = filter.key;
         let is_tag = list == List::Described && key.starts_with("tag:");
         if !is_tag && !list.keys().contains(&key.as_str()) {
             let keys = list.keys().join(", ");
@@ -226,7 +226,7 @@ mod tests {
     fn filter(key: &str, option: &str, values: &[&str]) -> ParameterStringFilter {
         let values: Vec<_> = values.iter().map(|value| (*value).to_owned()).collect();
         ParameterStringFilter {
-            key: Some(key.to_owned()),
+            key: key.to_owned(),
             option: (!option.is_empty()).then(|| option.to_owned()),
             values: (!values.is_empty()).then_some(values),
         }

@@ -12,7 +12,7 @@ pub(crate) async fn get_parameter_history(
     cx: &Context,
     input: GetParameterHistoryRequest,
 ) -> Result<GetParameterHistoryResult, Error> {
-    let name = input.name.as_deref().unwrap_or_default();
+    let name = input.name.as_str();
     let name = Reference::whole(cx.scope(), name)?;
     let after = after(input.next_token.as_deref())?;
     // The token of a page has the number of its last version.

@@ -19,9 +19,9 @@ pub(crate) async fn label_parameter_version(
     cx: &Context,
     input: LabelParameterVersionRequest,
 ) -> Result<LabelParameterVersionResult, Error> {
-    let text = input.name.unwrap_or_default();
+    let text = input.name;
     let name = Reference::whole(cx.scope(), &text)?;
-    let labels = input.labels.unwrap_or_default();
+    let labels = input.labels;
     let (valid, refused): (Vec<_>, Vec<_>) = labels.into_iter().partition(|label| is_valid(label));
     let change = |found: &mut Found<Parameter>| {
         let latest = found.value.latest.number;
@@ -42,10 +42,10 @@ pub(crate) async fn unlabel_parameter_version(
     cx: &Context,
     input: UnlabelParameterVersionRequest,
 ) -> Result<UnlabelParameterVersionResult, Error> {
-    let text = input.name.unwrap_or_default();
+    let text = input.name;
     let name = Reference::whole(cx.scope(), &text)?;
-    let number = input.parameter_version.unwrap_or_default();
-    let labels = input.labels.unwrap_or_default();
+    let number = input.parameter_version;
+    let labels = input.labels;
     let change = |found: &mut Found<Parameter>| {
         if !found.value.has(number) {
             return Err(no_version(&text, number));

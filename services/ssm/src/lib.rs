@@ -14,7 +14,6 @@ mod names;
 mod put;
 mod read;
 mod resources;
-mod tags;
 #[cfg(test)]
 mod tests;
 mod values;
@@ -31,6 +30,7 @@ static MODEL: LazyLock<Model> = LazyLock::new(|| Model::read(include_str!("../mo
 /// Returns the service with its operations and their handlers.
 pub fn service() -> Service {
     Service::new(&MODEL, resources::resources)
+        .tagging_on_create("AddTagsToResource", &["PutParameter"])
         .with_keys(&[
             ("ssm:overwrite", "Overwrite"),
             ("ssm:policies", "Policies"),
@@ -50,9 +50,15 @@ pub fn service() -> Service {
         .on(labels::unlabel_parameter_version)
         .on(delete::delete_parameter)
         .on(delete::delete_parameters)
-        .on(tags::add_tags_to_resource)
-        .on(tags::remove_tags_from_resource)
-        .on(tags::list_tags_for_resource)
+        .on_tags(
+            &[
+                "AddTagsToResource",
+                "RemoveTagsFromResource",
+                "ListTagsForResource",
+            ],
+            put::TAGS,
+            |cx, request| Box::pin(put::tags(cx, request)),
+        )
         .on(maintenance_window)
 }
 
@@ -62,7 +68,7 @@ async fn maintenance_window(
     _: &Context,
     input: GetMaintenanceWindowRequest,
 ) -> Result<GetMaintenanceWindowResult, Error> {
-    let id = input.window_id.unwrap_or_default();
+    let id = input.window_id;
     let text = format!("Maintenance window {id} does not exist");
     Err(Error::new(codes::DOES_NOT_EXIST, text))
 }

@@ -20,7 +20,7 @@ pub(crate) async fn get_parameters_by_path(
     cx: &Context,
     input: GetParametersByPathRequest,
 ) -> Result<GetParametersByPathResult, Error> {
-    let path = Path::new(input.path.as_deref().unwrap_or_default())?;
+    let path = Path::new(&input.path)?;
     let filters = Filters::new(List::ByPath, input.parameter_filters)?;
     let after = after(input.next_token.as_deref())?;
     let is_recursive = input.recursive == Some(true);
@@ -81,11 +81,11 @@ pub(crate) async fn describe_parameters(
 
 /// Converts a filter of the deprecated member `Filters`, in which names match by their beginning.
 fn modern(filter: ParametersFilter) -> ParameterStringFilter {
-    let is_name = filter.key.as_deref() == Some("Name");
+    let is_name = filter.key == "Name";
     ParameterStringFilter {
         key: filter.key,
         option: is_name.then(|| "BeginsWith".to_owned()),
-        values: filter.values,
+        values: Some(filter.values),
     }
 }
 

@@ -4,11 +4,13 @@ use crate::model::codes;
 use std::collections::BTreeMap;
 
 use crate::model::{PutParameterRequest, PutParameterResult};
-use hearth_kit::{Context, Error, Found, KeyUse, New, too_many_writers};
+use hearth_kit::{
+    Context, Error, Found, KeyUse, New, TagError, TagRequest, TagRules, Tags, too_many_writers,
+};
 
 use crate::documents::{Parameter, SECURE, VERSIONS_MAX, Version};
-use crate::names::Name;
-use crate::{invalid, tags, values};
+use crate::names::{Name, Reference};
+use crate::{invalid, values};
 
 /// Parameters of an account, of all tiers.
 const PARAMETERS_MAX: u32 = 10_000;
@@ -20,9 +22,9 @@ pub(crate) async fn put_parameter(
     cx: &Context,
     input: PutParameterRequest,
 ) -> Result<PutParameterResult, Error> {
-    let name = Name::new(cx.scope(), input.name.as_deref().unwrap_or_default())?;
+    let name = Name::new(cx.scope(), &input.name)?;
     let overwrite = input.overwrite == Some(true);
-    let tags = tags::with(&BTreeMap::new(), input.tags.as_deref().unwrap_or_default())?;
+    let tags = TAGS.create(input.tags.clone())?;
     if overwrite && !tags.is_empty() {
         return Err(invalid(
             "Invalid request: tags and overwrite can't be used together. To create a parameter \
@@ -84,7 +86,7 @@ fn next(
     input: &PutParameterRequest,
     current: Option<&Version>,
 ) -> Result<(Version, Option<String>), Error> {
-    let value = input.value.clone().unwrap_or_default();
+    let value = input.value.clone();
     values::check(&value)?;
     let kept = |given: &Option<String>, of: fn(&Version) -> Option<&String>| {
         let kept = || current.and_then(of).cloned();
@@ -168,4 +170,23 @@ fn too_many_parameters() -> Error {
          upgrade to the advanced-parameter tier (charges apply)."
     );
     Error::new(codes::PARAMETER_LIMIT_EXCEEDED, text)
+}
+
+pub(crate) const TAGS: TagRules = TagRules::new(|error| match error {
+    TagError::TooMany => Error::new(codes::TOO_MANY_TAGS_ERROR, ""),
+    TagError::Reserved => invalid("Caller is an end user and not allowed to mutate system tags"),
+    _ => invalid(error.to_string()),
+});
+
+/// Changes or lists the tags of a parameter.
+pub(crate) async fn tags(cx: &Context, request: TagRequest) -> Result<Tags, Error> {
+    if request.resource_type.as_deref() != Some("Parameter") {
+        let text = "Hearth has resources of the type Parameter alone.";
+        return Err(Error::new(codes::INVALID_RESOURCE_TYPE, text));
+    }
+    let missing = || Error::new(codes::INVALID_RESOURCE_ID, "");
+    let name = Reference::whole(cx.scope(), &request.resource).map_err(|_| missing())?;
+    cx.apply_tags::<Parameter>(name.document(), &request)
+        .await?
+        .ok_or_else(missing)
 }

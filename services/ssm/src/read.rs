@@ -18,7 +18,7 @@ pub(crate) async fn get_parameter(
     cx: &Context,
     input: GetParameterRequest,
 ) -> Result<GetParameterResult, Error> {
-    let name = input.name.as_deref().unwrap_or_default();
+    let name = input.name.as_str();
     let reference = Reference::new(cx.scope(), name)?;
     let mut answers = read(cx, &[reference], input.with_decryption).await?;
     let answer = answers.pop().unwrap_or_else(|| Err(not_found()))?;
@@ -32,7 +32,7 @@ pub(crate) async fn get_parameters(
     cx: &Context,
     input: GetParametersRequest,
 ) -> Result<GetParametersResult, Error> {
-    let names: BTreeSet<String> = input.names.unwrap_or_default().into_iter().collect();
+    let names: BTreeSet<String> = input.names.into_iter().collect();
     let (mut asked, mut references, mut missing) = (Vec::new(), Vec::new(), Vec::new());
     for name in names {
         match Reference::new(cx.scope(), &name) {

@@ -25,7 +25,7 @@ pub(super) async fn token(
         Whose::User { name, id } => Some((name, id)),
         Whose::Root | Whose::Role { .. } | Whose::Federated { .. } => None,
     };
-    let (account, name) = (cx.account().as_str(), input.name.unwrap_or_default());
+    let (account, name) = (cx.account().as_str(), input.name);
     let arn = format!("arn:aws:sts::{account}:federated-user/{name}");
     let tags = || pairs(input.tags.as_deref());
     let attributes = fitting(SessionAttributes::asked(tags(), &[], None))?;

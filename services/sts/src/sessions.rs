@@ -66,7 +66,7 @@ pub(super) async fn assume_role(
     };
     let lifetime_s = input.duration_seconds.map_or(SESSION_DEFAULT_S, unsigned);
     check_lifetime(caller, lifetime_s, max_session_s)?;
-    let session = input.role_session_name.unwrap_or_default();
+    let session = input.role_session_name;
     let arns = input.policy_arns.into_iter().flatten();
     let owner = Whose::Role {
         name: role.entity.name.clone(),
@@ -113,7 +113,7 @@ fn attributes(caller: &Caller, input: &AssumeRoleRequest) -> Result<SessionAttri
 pub(super) fn pairs(tags: Option<&[Tag]>) -> impl Iterator<Item = (String, String)> {
     tags.unwrap_or_default().iter().map(|tag| {
         let (key, value) = (tag.key.clone(), tag.value.clone());
-        (key.unwrap_or_default(), value.unwrap_or_default())
+        (key, value)
     })
 }
 
@@ -141,7 +141,7 @@ fn assumed(
     input: &AssumeRoleRequest,
     attributes: &SessionAttributes,
 ) -> Result<(AccountId, Arc<Record>), ApiError> {
-    let arn = input.role_arn.as_deref().unwrap_or_default();
+    let arn = input.role_arn.as_str();
     let (account, key) = role_named(arn).ok_or_else(|| validation(format!("{arn} is invalid")))?;
     let denied = |action: &str| {
         let text = format!(
@@ -200,7 +200,7 @@ fn actions(attributes: &SessionAttributes) -> impl Iterator<Item = &'static str>
 /// Returns the condition keys of the request and of its role.
 fn facts(input: &AssumeRoleRequest, attributes: &SessionAttributes, role: &IamEntity) -> Facts {
     let mut facts = Facts::default();
-    let session = input.role_session_name.as_deref().unwrap_or_default();
+    let session = input.role_session_name.as_str();
     facts.add("sts:rolesessionname", session);
     if let Some(id) = &input.external_id {
         facts.add("sts:externalid", id.as_str());
@@ -209,8 +209,8 @@ fn facts(input: &AssumeRoleRequest, attributes: &SessionAttributes, role: &IamEn
         facts.add("sts:sourceidentity", source.as_str());
     }
     for tag in input.tags.iter().flatten() {
-        let (key, value) = (tag.key.as_deref(), tag.value.as_deref());
-        facts.add_request_tag(key.unwrap_or_default(), value.unwrap_or_default());
+        let (key, value) = (tag.key.as_str(), tag.value.as_str());
+        facts.add_request_tag(key, value);
     }
     for key in input.transitive_tag_keys.iter().flatten() {
         facts.add("sts:transitivetagkeys", key.as_str());

@@ -10,6 +10,17 @@ use hearth_aws_protocol::model::source::{Member, Operation, Reference, Shape, So
 use super::names::{Case, field};
 use super::source::{Root, reachable};
 
+/// Structures whose required members stay optional, by service.
+const OPTIONAL: [(&str, &str); 5] = [
+    // SQS validates only the top level of an input. It reports these members as it does empty ones,
+    // with the entry or attribute that lacks them.
+    ("SQS", "ChangeMessageVisibilityBatchRequestEntry"),
+    ("SQS", "DeleteMessageBatchRequestEntry"),
+    ("SQS", "MessageAttributeValue"),
+    ("SQS", "MessageSystemAttributeValue"),
+    ("SQS", "SendMessageBatchRequestEntry"),
+];
+
 pub(crate) fn emit(model: &Source) -> anyhow::Result<String> {
     let mut body = structures(model)?;
     if has_output(&body) {
@@ -112,11 +123,25 @@ fn blob_payload<'a>(model: &Source, shape: &'a Shape) -> Option<&'a str> {
     (model.shapes.get(&member.shape)?.kind == "blob").then_some(payload)
 }
 
+/// Returns the members of an input's structure that validation guarantees.
+fn required<'a>(model: &Source, name: &str, shape: &'a Shape) -> &'a [String] {
+    if OPTIONAL.contains(&(&model.metadata.service_id, name)) {
+        return &[];
+    }
+    &shape.required
+}
+
 fn emit_structure(out: &mut String, model: &Source, name: &str, wire: Wire) -> anyhow::Result<()> {
     let shape = shape(model, name)?;
     let members = members(model, shape);
     let sensitive = members.iter().any(|(_, _, target)| target.sensitive);
+    let required = required(model, name, shape);
+    let is_required = |member: &str| wire.input && required.iter().any(|one| one == member);
     let mut derives = vec!["Clone", "Default", "PartialEq"];
+    let mut all = members.iter();
+    if all.any(|(member, _, target)| is_required(member) && target.kind == "timestamp") {
+        derives.retain(|name| *name != "Default");
+    }
     if !sensitive {
         derives.push("Debug");
     }
@@ -136,37 +161,66 @@ fn emit_structure(out: &mut String, model: &Source, name: &str, wire: Wire) -> a
     for (member_name, member, _) in &members {
         let field = field(member_name);
         let mut attributes = Vec::new();
-        if payload == Some(*member_name) {
-            writeln!(out, "#[serde(skip)]\npub {field}: Option<Bytes>,")?;
-            continue;
-        }
-        if wire.case.of(&field) != *member_name {
-            attributes.push(format!("rename = \"{member_name}\""));
-        }
-        if wire.output {
-            attributes.push("skip_serializing_if = \"Option::is_none\"".to_owned());
-        }
-        if !attributes.is_empty() {
-            writeln!(out, "#[serde({})]", attributes.join(", "))?;
-        }
         let mut rust = rust_type(model, &member.shape)?;
         if rust == name {
             // A structure that contains itself needs a pointer.
             rust = format!("Box<{rust}>");
         }
-        writeln!(out, "pub {field}: Option<{rust}>,")?;
+        if payload == Some(*member_name) {
+            attributes.push("skip".to_owned());
+            rust = "Bytes".to_owned();
+        } else {
+            if wire.case.of(&field) != *member_name {
+                attributes.push(format!("rename = \"{member_name}\""));
+            }
+            if wire.output && is_required(member_name) {
+                // An earlier release may have stored the structure without the member.
+                attributes.push("default".to_owned());
+            } else if wire.output {
+                attributes.push("skip_serializing_if = \"Option::is_none\"".to_owned());
+            }
+        }
+        if !attributes.is_empty() {
+            writeln!(out, "#[serde({})]", attributes.join(", "))?;
+        }
+        if !is_required(member_name) {
+            rust = format!("Option<{rust}>");
+        }
+        writeln!(out, "pub {field}: {rust},")?;
     }
     out.push_str("}\n\n");
     if sensitive {
-        emit_debug(out, name, &members)?;
+        emit_debug(out, name, &members, is_required)?;
+    }
+    if let ("Tag", [key, value]) = (name, members.as_slice()) {
+        emit_pair(out, [key.0, value.0], is_required)?;
     }
     Ok(())
+}
+
+/// Converts a tag to its key and value, for `hearth_kit::TagRules`.
+fn emit_pair(
+    out: &mut String,
+    members: [&str; 2],
+    is_required: impl Fn(&str) -> bool,
+) -> anyhow::Result<()> {
+    let [key, value] = members.map(|member| {
+        if is_required(member) {
+            return format!("tag.{}", field(member));
+        }
+        format!("tag.{}.unwrap_or_default()", field(member))
+    });
+    Ok(writeln!(
+        out,
+        "impl From<Tag> for (String, String) {{ fn from(tag: Tag) -> Self {{ ({key}, {value}) }} }}\n"
+    )?)
 }
 
 fn emit_debug(
     out: &mut String,
     name: &str,
     members: &[(&str, &Member, &Shape)],
+    is_required: impl Fn(&str) -> bool,
 ) -> anyhow::Result<()> {
     write!(
         out,
@@ -176,7 +230,9 @@ fn emit_debug(
     )?;
     for (member_name, _, target) in members {
         let field = field(member_name);
-        if target.sensitive {
+        if target.sensitive && is_required(member_name) {
+            write!(out, ".field(\"{field}\", &Shown(true))")?;
+        } else if target.sensitive {
             write!(out, ".field(\"{field}\", &Shown(self.{field}.is_some()))")?;
         } else {
             write!(out, ".field(\"{field}\", &self.{field})")?;
@@ -191,10 +247,15 @@ fn emit_input(out: &mut String, model: &Source, name: &str) -> anyhow::Result<()
         out,
         "impl Input for {name} {{ const SHAPE: &'static str = \"{name}\";"
     )?;
-    if let Some(payload) = blob_payload(model, shape(model, name)?) {
+    let shape = shape(model, name)?;
+    if let Some(payload) = blob_payload(model, shape) {
+        let mut value = "Some(payload)";
+        if shape.required.iter().any(|member| member == payload) {
+            value = "payload";
+        }
         write!(
             out,
-            "fn set_payload(&mut self, payload: Bytes) {{ self.{} = Some(payload); }}",
+            "fn set_payload(&mut self, payload: Bytes) {{ self.{} = {value}; }}",
             field(payload)
         )?;
     }

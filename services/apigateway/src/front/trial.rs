@@ -33,15 +33,15 @@ pub(crate) async fn test_invoke_method(
     input: TestInvokeMethodRequest,
 ) -> Result<TestInvokeMethodResponse, Error> {
     let given = named(&input);
-    let api = Api::open(cx, input.rest_api_id.as_deref(), no_resource).await?;
+    let api = Api::open(cx, &input.rest_api_id, no_resource).await?;
     let stage = json!({ "variables": input.stage_variables }).into();
     authorize_variables(cx, &api.definition, &stage)?;
-    let id = input.resource_id.unwrap_or_default();
+    let id = input.resource_id;
     if !api.definition.resources.contains_key(&id) {
         return Err(no_resource(cx, &id));
     }
     let template = api.definition.path(&id);
-    let name = input.http_method.unwrap_or_default();
+    let name = input.http_method;
     let path = input.path_with_query_string.filter(|path| !path.is_empty());
     let path = path.unwrap_or_else(|| template.clone());
     let program = Program::new(Snapshot {

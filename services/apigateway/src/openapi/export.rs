@@ -24,15 +24,12 @@ pub(crate) async fn get_export(
     cx: &Context,
     input: GetExportRequest,
 ) -> Result<ExportResponse, Error> {
-    let (version, kind) = match input.export_type.as_deref() {
-        Some("swagger") => (Version::Swagger, "swagger"),
-        Some("oas30") => (Version::OpenApi3, "oas30"),
+    let (version, kind) = match input.export_type.as_str() {
+        "swagger" => (Version::Swagger, "swagger"),
+        "oas30" => (Version::OpenApi3, "oas30"),
         _ => return Err(bad("No API exporter for type")),
     };
-    let (api, stage) = (
-        input.rest_api_id.unwrap_or_default(),
-        input.stage_name.unwrap_or_default(),
-    );
+    let (api, stage) = (input.rest_api_id, input.stage_name);
     let no_stage = || missing("Invalid stage identifier specified");
     let found = cx
         .get::<Stage>(&format!("{api}/{stage}"))

@@ -14,7 +14,6 @@ mod security;
 
 use std::collections::BTreeMap;
 
-use bytes::Bytes;
 use hearth_aws_apis::openapi::{disables_default_endpoint, endpoint_configuration};
 use hearth_core::bounded::yaml::{self, Dialect};
 use hearth_kit::{Context, Error};
@@ -39,8 +38,8 @@ pub(crate) fn read(body: &[u8]) -> Result<Value, Error> {
 }
 
 /// Returns the document of a request.
-fn document(body: Option<&Bytes>) -> Result<Value, Error> {
-    let document = read(body.map(|body| &**body).unwrap_or_default())?;
+fn document(body: &[u8]) -> Result<Value, Error> {
+    let document = read(body)?;
     match document.get("openapi").or_else(|| document.get("swagger")) {
         Some(_) => Ok(document),
         None => Err(bad("Invalid OpenAPI input.")),
@@ -54,7 +53,7 @@ pub(crate) async fn import_rest_api(
     cx: &Context,
     input: ImportRestApiRequest,
 ) -> Result<Entity, Error> {
-    let document = document(input.body.as_ref())?;
+    let document = document(&input.body)?;
     let parameters = input.parameters.unwrap_or_default();
     let id = new_id(cx, 10);
     let (mut api, mut definition) = fresh(cx, &id);
@@ -72,7 +71,7 @@ pub(crate) async fn import_rest_api(
 }
 
 pub(crate) async fn put_rest_api(cx: &Context, input: PutRestApiRequest) -> Result<Entity, Error> {
-    let document = document(input.body.as_ref())?;
+    let document = document(&input.body)?;
     let parameters = input.parameters.unwrap_or_default();
     let is_whole = input.mode.as_deref() == Some("overwrite");
     let importing = Importing {
@@ -80,7 +79,7 @@ pub(crate) async fn put_rest_api(cx: &Context, input: PutRestApiRequest) -> Resu
         document: &document,
         parameters: &parameters,
     };
-    change(cx, input.rest_api_id.as_deref(), no_api, |api| {
+    change(cx, &input.rest_api_id, no_api, |api| {
         let id = api.id().to_owned();
         let settings = &mut api.found.value.api;
         let definition = &mut api.definition;

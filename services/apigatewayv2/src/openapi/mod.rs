@@ -125,10 +125,10 @@ pub(crate) fn reimport<'a>(
             }
             own.extend(imported.api.clone());
             let tags = own.remove("Tags");
-            changing
-                .api
-                .tags
-                .extend(crate::documents::pairs(tags.as_ref()));
+            crate::apis::TAGS.add(
+                &mut changing.api.tags,
+                crate::documents::pairs(tags.as_ref()),
+            )?;
             changing.definition.value = imported.definition.clone();
             changing.write(cx, &mut plan)?;
             plan.replace(&changing.api)?;
@@ -179,7 +179,7 @@ pub(crate) fn export<'a>(cx: &'a Context, _: &'static str, members: Members) -> 
 
 fn exported(found: Found<Api>) -> Object {
     let mut api = found.value.0;
-    api.insert("Tags".to_owned(), crate::tags::shown(&found.tags));
+    api.insert("Tags".to_owned(), json!(found.tags));
     api
 }
 

@@ -9,7 +9,7 @@ fn create() -> CreateFunctionRequest {
     CreateFunctionRequest {
         runtime: Some("python3.11".into()),
         handler: Some("main.handler".into()),
-        role: Some("arn:aws:iam::000000000000:role/r".into()),
+        role: "arn:aws:iam::000000000000:role/r".into(),
         ..CreateFunctionRequest::default()
     }
 }
@@ -83,7 +83,7 @@ fn checks_beyond_the_model_speak_as_aws() {
         "Cannot reference more than 5 layers."
     );
     assert!(
-        refusal(|i| i.ephemeral_storage = Some(EphemeralStorage { size: Some(10_241) }))
+        refusal(|i| i.ephemeral_storage = Some(EphemeralStorage { size: 10_241 }))
             .contains("'ephemeralStorage.size'")
     );
     let snap_start = |apply_on: &str| {
@@ -147,7 +147,7 @@ fn a_function_isolates_tenants_from_its_beginning_and_has_no_snapshots_then() {
     let mut input = create();
     input.runtime = Some("python3.13".into());
     input.tenancy_config = Some(TenancyConfig {
-        tenant_isolation_mode: Some("PER_TENANT".into()),
+        tenant_isolation_mode: "PER_TENANT".into(),
     });
     assert!(of_create(input.clone()).unwrap().isolates_tenants());
     assert!(!of_create(create()).unwrap().isolates_tenants());

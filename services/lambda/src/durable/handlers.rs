@@ -62,9 +62,9 @@ fn place(marker: Option<&str>) -> Result<usize, ApiError> {
 /// Whether an update counts as an operation on the bill. The one that starts a wait counts, and the
 /// one that ends a step.
 fn is_billed(update: &OperationUpdate) -> bool {
-    let action = update.action.as_deref().unwrap_or_default();
-    match update.type_.as_deref() {
-        Some("WAIT" | "CALLBACK" | "CHAINED_INVOKE") => action == "START",
+    let action = update.action.as_str();
+    match update.type_.as_str() {
+        "WAIT" | "CALLBACK" | "CHAINED_INVOKE" => action == "START",
         _ => ["SUCCEED", "FAIL"].contains(&action),
     }
 }
@@ -83,13 +83,13 @@ pub(crate) async fn checkpoint(
     cx: &Context,
     input: CheckpointDurableExecutionRequest,
 ) -> Result<CheckpointDurableExecutionResponse, ApiError> {
-    let named = Named::read(cx, input.durable_execution_arn.as_deref())?;
-    let sent = input.checkpoint_token.unwrap_or_default();
+    let named = Named::read(cx, &input.durable_execution_arn)?;
+    let sent = input.checkpoint_token;
     let updates = input.updates.unwrap_or_default();
     // The job comes first, since a lost gateway could not send it later.
     for update in &updates {
         if update.chained_invoke_options.is_some() {
-            let id = update.id.clone().unwrap_or_default();
+            let id = update.id.clone();
             let job = format!("{}/{}", named.id, chained::job(&sent, &id));
             let payload = update.payload.clone().unwrap_or_else(|| "{}".to_owned());
             send(cx, job, &named.key, &Work::Chain(id), payload.into()).await?;
@@ -150,9 +150,9 @@ pub(crate) async fn state(
     cx: &Context,
     input: GetDurableExecutionStateRequest,
 ) -> Result<GetDurableExecutionStateResponse, ApiError> {
-    let named = Named::read(cx, input.durable_execution_arn.as_deref())?;
+    let named = Named::read(cx, &input.durable_execution_arn)?;
     let head = find(cx, &named).await?.value;
-    if head.ended.is_some() || token(&head) != input.checkpoint_token {
+    if head.ended.is_some() || token(&head) != Some(input.checkpoint_token) {
         return Err(invalid_token());
     }
     let from = place(input.marker.as_deref())?;
@@ -177,7 +177,7 @@ pub(crate) async fn get(
     cx: &Context,
     input: GetDurableExecutionRequest,
 ) -> Result<GetDurableExecutionResponse, ApiError> {
-    let named = Named::read(cx, input.durable_execution_arn.as_deref())?;
+    let named = Named::read(cx, &input.durable_execution_arn)?;
     let head = find(cx, &named).await?.value;
     let has_data = input.include_execution_data != Some(false);
     let state = match has_data {
@@ -216,7 +216,7 @@ pub(crate) async fn history(
     cx: &Context,
     input: GetDurableExecutionHistoryRequest,
 ) -> Result<GetDurableExecutionHistoryResponse, ApiError> {
-    let named = Named::read(cx, input.durable_execution_arn.as_deref())?;
+    let named = Named::read(cx, &input.durable_execution_arn)?;
     let head = find(cx, &named).await?.value;
     let from = place(input.marker.as_deref())?;
     let history = History {
@@ -240,7 +240,7 @@ pub(crate) async fn list(
     cx: &Context,
     input: ListDurableExecutionsByFunctionRequest,
 ) -> Result<ListDurableExecutionsByFunctionResponse, ApiError> {
-    let name = input.function_name.as_deref();
+    let name = input.function_name.as_str();
     let function = function_named(cx, name, input.qualifier.as_deref())?;
     let lambda = crate::part::lambda(cx);
     let found = lambda.functions.lookups.find(&function, lambda.now()).await;
@@ -299,7 +299,7 @@ pub(crate) async fn stop(
     cx: &Context,
     input: StopDurableExecutionRequest,
 ) -> Result<StopDurableExecutionResponse, ApiError> {
-    let named = Named::read(cx, input.durable_execution_arn.as_deref())?;
+    let named = Named::read(cx, &input.durable_execution_arn)?;
     let why = input.error;
     let why = why.unwrap_or_else(|| error("", "Execution stopped by user request"));
     let job = format!("{}/stop", named.id);
@@ -325,7 +325,7 @@ pub(crate) async fn delete(
     cx: &Context,
     input: DeleteDurableExecutionRequest,
 ) -> Result<DeleteDurableExecutionResponse, ApiError> {
-    let named = Named::read(cx, input.durable_execution_arn.as_deref())?;
+    let named = Named::read(cx, &input.durable_execution_arn)?;
     let head = find(cx, &named).await?;
     if head.value.ended.is_none() {
         let text = "The durable execution has not ended yet.";
@@ -339,11 +339,11 @@ pub(crate) async fn delete(
 /// of life.
 async fn answer(
     cx: &Context,
-    id: Option<String>,
+    id: String,
     end: Option<(Status, Option<String>, Option<ErrorObject>)>,
 ) -> Result<(), ApiError> {
-    let (arn, operation) = callback(&id.unwrap_or_default()).ok_or_else(invalid_callback)?;
-    let named = Named::read(cx, Some(&arn))?;
+    let (arn, operation) = callback(&id).ok_or_else(invalid_callback)?;
+    let named = Named::read(cx, &arn)?;
     let answer = |draft: &mut Draft, now| {
         named.check(&draft.head)?;
         let known = draft.state.find(&operation).ok_or_else(store::not_found)?;

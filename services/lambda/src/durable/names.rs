@@ -21,8 +21,8 @@ pub(super) struct Named {
 
 impl Named {
     /// Reads an ARN. An execution of another account or region counts as missing.
-    pub(super) fn read(cx: &Context, arn: Option<&str>) -> Result<Self, ApiError> {
-        Self::of(cx, arn.unwrap_or_default()).ok_or_else(not_found)
+    pub(super) fn read(cx: &Context, arn: &str) -> Result<Self, ApiError> {
+        Self::of(cx, arn).ok_or_else(not_found)
     }
 
     fn of(cx: &Context, arn: &str) -> Option<Self> {

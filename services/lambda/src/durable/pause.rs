@@ -22,7 +22,7 @@ pub(crate) async fn pause(
     cx: &Context,
     input: PauseDurableExecutionRequest,
 ) -> Result<PauseDurableExecutionResponse, ApiError> {
-    let named = Named::read(cx, input.durable_execution_arn.as_deref())?;
+    let named = Named::read(cx, &input.durable_execution_arn)?;
     let holds_time = input.execution_timeout_paused != Some(false);
     let pause = |draft: &mut Draft, now| {
         named.check(&draft.head)?;
@@ -56,7 +56,7 @@ pub(crate) async fn resume(
     cx: &Context,
     input: ResumeDurableExecutionRequest,
 ) -> Result<ResumeDurableExecutionResponse, ApiError> {
-    let named = Named::read(cx, input.durable_execution_arn.as_deref())?;
+    let named = Named::read(cx, &input.durable_execution_arn)?;
     let resume = |draft: &mut Draft, now| {
         named.check(&draft.head)?;
         let entry = Entry {

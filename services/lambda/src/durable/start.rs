@@ -178,7 +178,7 @@ impl DurableExecutions for Executions {
 
     async fn end(&self, arn: &str) -> Result<InvokeOutcome, InvokeError> {
         let cx = self.of(arn).ok_or(InvokeError::Deleted)?;
-        let named = Named::read(&cx, Some(arn)).map_err(|_| InvokeError::Deleted)?;
+        let named = Named::read(&cx, arn).map_err(|_| InvokeError::Deleted)?;
         let until = cx.platform.unix_ms() + u64::from(SYNC_MAX_S) * 1_000;
         let mut pause = LOOK_FIRST;
         while cx.platform.unix_ms() < until {

@@ -32,8 +32,8 @@ pub(super) fn apply(
     let mut last: BTreeMap<String, (String, String)> = BTreeMap::new();
     let mut entries = Vec::with_capacity(updates.len());
     for update in updates {
-        let id = update.id.clone().unwrap_or_default();
-        let (kind, action) = (text(&update.type_), text(&update.action));
+        let id = update.id.clone();
+        let (kind, action) = (update.type_.as_str(), update.action.as_str());
         if let Some((kind, before)) = last.get(&id) {
             let may_repeat = matches!(kind.as_str(), "STEP" | "CONTEXT");
             if !(may_repeat && before == "START" && action != "START") {
@@ -51,12 +51,8 @@ pub(super) fn apply(
     Ok(entries)
 }
 
-fn text(member: &Option<String>) -> &str {
-    member.as_deref().unwrap_or_default()
-}
-
 fn check_order(updates: &[OperationUpdate]) -> Result<(), String> {
-    let is_execution = |update: &&OperationUpdate| text(&update.type_) == "EXECUTION";
+    let is_execution = |update: &&OperationUpdate| update.type_ == "EXECUTION";
     let count = updates.iter().filter(is_execution).count();
     if count > 1 {
         return Err("Cannot checkpoint multiple EXECUTION updates.".to_owned());
@@ -76,7 +72,7 @@ fn entry(
     update: &OperationUpdate,
     (scope, token, now): (&Scope, &str, u64),
 ) -> Result<Entry, String> {
-    let (id, kind) = (text(&update.id), kind(text(&update.type_))?);
+    let (id, kind) = (update.id.as_str(), kind(&update.type_)?);
     let known = match kind {
         // The update has an id of its own.
         Kind::Execution => state.execution(),
@@ -90,7 +86,7 @@ fn entry(
     }
     check_same(known, kind, update)?;
     check_sizes(kind, update)?;
-    let status = status(kind, text(&update.action), known, update)?;
+    let status = status(kind, &update.action, known, update)?;
     let about = match known {
         Some(_) => None,
         None => Some(about(kind, update, (scope, token))?),
@@ -242,7 +238,7 @@ fn about(
             let options = update.chained_invoke_options.as_ref();
             let options = options
                 .ok_or("Update for CHAINED_INVOKE operation requires ChainedInvokeOptions.")?;
-            let name = text(&options.function_name);
+            let name = options.function_name.as_str();
             let function = FunctionRef::resolve(name, None, scope)
                 .map_err(|_| format!("Invalid function ARN '{name}'"))?;
             if function.account != scope.account {
@@ -255,7 +251,7 @@ fn about(
             }
             about.function = Some(name.to_owned());
             about.tenant = options.tenant_id.clone();
-            about.job = Some(chained::job(token, text(&update.id)));
+            about.job = Some(chained::job(token, &update.id));
         }
         Kind::Execution | Kind::Context | Kind::Step => {}
     }

@@ -4,6 +4,7 @@
 use crate::codes;
 use crate::control::control_function;
 use crate::names::{function_named, owned};
+use crate::resources::TAGS;
 use crate::{CreateFunctionRequest, FunctionCode, FunctionConfiguration};
 use hearth_aws_protocol::ApiError;
 use hearth_core::control::ControlRequest;
@@ -14,27 +15,26 @@ use hearth_kit::{Context, Plan};
 use super::super::code_source::{self, Archive, ArchiveMembers};
 use super::super::errors::unsupported;
 use super::super::resources::with_documents;
-use super::super::{configuration, documents, image, signing, tags};
+use super::super::{configuration, documents, image, signing};
 use crate::{layers, providers, roles, vpc};
 
 pub(crate) async fn handle(
     cx: &Context,
     mut input: CreateFunctionRequest,
 ) -> Result<FunctionConfiguration, ApiError> {
-    let function = function_named(cx, input.function_name.as_deref(), None)?;
+    let function = function_named(cx, &input.function_name, None)?;
     if function.qualifier.is_some() {
-        let name = input.function_name.as_deref().unwrap_or_default();
+        let name = input.function_name.as_str();
         return Err(crate::rules::qualified_name(name));
     }
     if input.publish_to.is_some() {
         return Err(unsupported("publishing to $LATEST.PUBLISHED (PublishTo)"));
     }
     let publish = input.publish.unwrap_or_default();
-    let code = input.code.get_or_insert_default();
+    let code = &mut input.code;
     let source = source_of(input.package_type.as_deref(), code)?;
     let kms_key = code.source_kms_key_arn.take().filter(|key| !key.is_empty());
-    let tags = input.tags.take().unwrap_or_default();
-    tags::check_count(tags.len())?;
+    let tags = TAGS.create(input.tags.take())?;
     let code_signing = input.code_signing_config_arn.take();
     let mut config = configuration::of_create(input)?;
     roles::check_role(cx, &function, &config.role)?;

@@ -20,7 +20,7 @@ pub(crate) async fn handle(
     cx: &Context,
     input: DeleteFunctionRequest,
 ) -> Result<DeleteFunctionResponse, ApiError> {
-    let name = input.function_name.as_deref();
+    let name = input.function_name.as_str();
     let named = function_named(cx, name, input.qualifier.as_deref())?;
     // The error for a missing function names it without its qualifier.
     let function = FunctionRef {

@@ -22,11 +22,7 @@ pub(crate) async fn function(
     cx: &Context,
     input: GetFunctionRequest,
 ) -> Result<GetFunctionResponse, ApiError> {
-    let name = function_named(
-        cx,
-        input.function_name.as_deref(),
-        input.qualifier.as_deref(),
-    )?;
+    let name = function_named(cx, &input.function_name, input.qualifier.as_deref())?;
     let (function, version) = qualified(cx, &name).await?;
     let snapshot = function.version(version).unwrap_or(&function.latest);
     let location = match &snapshot.code.image {
@@ -78,11 +74,7 @@ pub(crate) async fn configuration(
     cx: &Context,
     input: GetFunctionConfigurationRequest,
 ) -> Result<FunctionConfiguration, ApiError> {
-    let name = function_named(
-        cx,
-        input.function_name.as_deref(),
-        input.qualifier.as_deref(),
-    )?;
+    let name = function_named(cx, &input.function_name, input.qualifier.as_deref())?;
     let (function, version) = qualified(cx, &name).await?;
     Ok(documents::named(
         &function,

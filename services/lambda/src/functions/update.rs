@@ -24,7 +24,7 @@ pub(crate) async fn code(
     cx: &Context,
     mut input: UpdateFunctionCodeRequest,
 ) -> Result<FunctionConfiguration, ApiError> {
-    let function = to_update(function_named(cx, input.function_name.as_deref(), None)?)?;
+    let function = to_update(function_named(cx, &input.function_name, None)?)?;
     check_source(&input)?;
     let dry_run = input.dry_run.unwrap_or_default();
     let publish = input.publish.unwrap_or_default();
@@ -154,7 +154,7 @@ pub(crate) async fn configuration(
     cx: &Context,
     mut input: UpdateFunctionConfigurationRequest,
 ) -> Result<FunctionConfiguration, ApiError> {
-    let function = to_update(function_named(cx, input.function_name.as_deref(), None)?)?;
+    let function = to_update(function_named(cx, &input.function_name, None)?)?;
     let revision_id = input.revision_id.take();
     if input.image_config.is_some() {
         let config = read(cx, &function).await?.latest.config;

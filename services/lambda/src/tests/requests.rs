@@ -176,7 +176,7 @@ fn absent_null_and_empty_members_are_kept_apart() {
     );
     let empty = create(&body(r#","Environment":{"Variables":{}}"#)).unwrap();
     assert_eq!(empty.environment.unwrap().variables, Some([].into()));
-    let code = empty.code.unwrap();
+    let code = empty.code;
     assert_eq!(code.zip_file.as_deref().map(|b| &b[..]), Some(&b"PK"[..]));
     assert!(format!("{code:?}").contains("zip_file: Some(***)"));
 }
@@ -210,7 +210,7 @@ fn invoke_takes_its_payload_raw_and_answers_with_bound_headers() {
     let route = route(&parts).unwrap();
     let payload = Bytes::from_static(b"not json");
     let input: InvocationRequest = decode(&route, &parts, &payload).unwrap();
-    assert_eq!(input.function_name.as_deref(), Some("f"));
+    assert_eq!(input.function_name, "f");
     assert_eq!(input.qualifier.as_deref(), Some("PROD"));
     assert_eq!(input.payload, Some(payload));
 

@@ -1,19 +1,13 @@
-//! Tags and permissions of queues.
+//! AddPermission and RemovePermission, which edit a queue's policy.
 
-use hearth_kit::{Context, Error, Found};
+use hearth_kit::{Context, Error};
 use serde_json::{Value, json};
 
 use crate::address::Address;
-use crate::documents::Queue;
-use crate::errors::{invalid, missing, no_queue, unfit};
-use crate::model::{
-    AddPermissionRequest, ListQueueTagsRequest, ListQueueTagsResult, RemovePermissionRequest,
-    TagQueueRequest, UntagQueueRequest,
-};
-use crate::queues::{Tags, change};
+use crate::errors::{invalid, unfit};
+use crate::model::{AddPermissionRequest, RemovePermissionRequest};
+use crate::queues::change;
 
-/// Tags of one queue.
-const TAGS_MAX: usize = 50;
 /// The actions that a permission can have.
 const ACTIONS: [&str; 8] = [
     "*",
@@ -25,68 +19,6 @@ const ACTIONS: [&str; 8] = [
     "GetQueueUrl",
     "PurgeQueue",
 ];
-
-/// Checks the tags of a queue.
-pub(crate) fn check(tags: &Tags) -> Result<(), Error> {
-    if tags.len() > TAGS_MAX {
-        return Err(invalid(format!(
-            "Too many tags added for queue. Maximum is {TAGS_MAX}."
-        )));
-    }
-    let is_long = |(key, value): &(&String, &String)| {
-        key.is_empty() || key.chars().count() > 128 || value.chars().count() > 256
-    };
-    match tags.iter().find(is_long) {
-        Some((key, _)) => Err(unfit(
-            key,
-            "Tag",
-            "A key has 1 to 128 characters, and a value up to 256.",
-        )),
-        None => Ok(()),
-    }
-}
-
-async fn change_tags(
-    cx: &Context,
-    url: Option<&str>,
-    change: impl Fn(&mut Tags),
-) -> Result<(), Error> {
-    let address = Address::of_url(cx, url)?;
-    let home = address.home(cx);
-    let changed = home.update(&address.name, |found: &mut Found<Queue>| {
-        change(&mut found.tags);
-        check(&found.tags)
-    });
-    changed.await?.ok_or_else(no_queue)
-}
-
-pub(crate) async fn tag_queue(cx: &Context, input: TagQueueRequest) -> Result<(), Error> {
-    let tags = input.tags.filter(|tags| !tags.is_empty());
-    let tags = tags.ok_or_else(|| missing("Tags"))?;
-    change_tags(cx, input.queue_url.as_deref(), |own| {
-        own.extend(tags.clone())
-    })
-    .await
-}
-
-pub(crate) async fn untag_queue(cx: &Context, input: UntagQueueRequest) -> Result<(), Error> {
-    let keys = input.tag_keys.unwrap_or_default();
-    change_tags(cx, input.queue_url.as_deref(), |own| {
-        own.retain(|key, _| !keys.contains(key))
-    })
-    .await
-}
-
-pub(crate) async fn list_queue_tags(
-    cx: &Context,
-    input: ListQueueTagsRequest,
-) -> Result<ListQueueTagsResult, Error> {
-    let address = Address::of_url(cx, input.queue_url.as_deref())?;
-    let found = address.home(cx).get::<Queue>(&address.name).await?;
-    let tags = found.ok_or_else(no_queue)?.tags;
-    let tags = (!tags.is_empty()).then_some(tags);
-    Ok(ListQueueTagsResult { tags })
-}
 
 /// Changes the statements of a queue's policy.
 async fn change_policy(
@@ -129,16 +61,16 @@ fn one_or_many(mut values: Vec<String>) -> Value {
 }
 
 pub(crate) async fn add_permission(cx: &Context, input: AddPermissionRequest) -> Result<(), Error> {
-    let address = Address::of_url(cx, input.queue_url.as_deref())?;
-    let label = input.label.unwrap_or_default();
-    let actions = input.actions.unwrap_or_default();
+    let address = Address::of_url(cx, &input.queue_url)?;
+    let label = input.label;
+    let actions = input.actions;
     if let Some(action) = actions.iter().find(|action| !ACTIONS.contains(&&***action)) {
         let text = format!(
             "Value SQS:{action} for parameter ActionName is invalid. Reason: Only the queue owner is allowed to invoke this action."
         );
         return Err(invalid(text));
     }
-    let accounts = input.aws_account_ids.unwrap_or_default().into_iter();
+    let accounts = input.aws_account_ids.into_iter();
     let principals = accounts
         .map(|account| format!("arn:aws:iam::{account}:root"))
         .collect();
@@ -167,8 +99,8 @@ pub(crate) async fn remove_permission(
     cx: &Context,
     input: RemovePermissionRequest,
 ) -> Result<(), Error> {
-    let address = Address::of_url(cx, input.queue_url.as_deref())?;
-    let label = input.label.unwrap_or_default();
+    let address = Address::of_url(cx, &input.queue_url)?;
+    let label = input.label;
     change_policy(cx, &address, |statements| {
         let before = statements.len();
         statements.retain(|one| one["Sid"] != label.as_str());
