@@ -56,8 +56,8 @@ pub fn parse(text: &str, dialect: Dialect) -> Result<Tree, String> {
     let tree = parse_text(text.strip_prefix('\u{feff}').unwrap_or(text), dialect)?;
     if dialect == Dialect::OpenApi {
         let copies = Allowance::new(memory_limit(0));
-        let paths = (&tree.root["paths"], "paths");
-        charge_references(&tree.root, paths, 0, &copies).map_err(|_| TOO_LARGE)?;
+        let paths = &tree.root["paths"];
+        charge_references(&tree.root, paths, "paths", 0, &copies).map_err(|_| TOO_LARGE)?;
     }
     Ok(tree)
 }
@@ -66,14 +66,15 @@ pub fn parse(text: &str, dialect: Dialect) -> Result<Tree, String> {
 /// schema are not charged: they become names of models.
 fn charge_references(
     root: &Value,
-    (value, name): (&Value, &str),
+    value: &Value,
+    name: &str,
     depth: usize,
     copies: &Allowance,
 ) -> Result<(), LimitExceeded> {
     if depth > DEPTH_MAX {
         return Err(LimitExceeded);
     }
-    let below = |value, name| charge_references(root, (value, name), depth + 1, copies);
+    let below = |value, name| charge_references(root, value, name, depth + 1, copies);
     for item in value.as_array().into_iter().flatten() {
         below(item, name)?;
     }

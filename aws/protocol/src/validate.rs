@@ -123,14 +123,14 @@ fn walk(shape: &'static Shape, value: &Value, path: &str, found: &mut Vec<Violat
             walk_members(shape, members, path, found);
         }
         (Kind::List { member, .. }, Value::Array(elements)) => {
-            walk_elements(shape, member, (value, elements), path, found);
+            walk_elements(shape, member, value, elements, path, found);
         }
         (Kind::Map { key, value: of, .. }, Value::Object(entries)) => {
             let keys = entries.keys().map(|k| Value::String(k.clone()));
-            walk_entries(shape, key, keys, ("Map keys", value), path, found);
+            walk_entries(shape, key, keys, "Map keys", value, path, found);
             if is_simple(of) {
                 let values = entries.values().cloned();
-                walk_entries(shape, of, values, ("Map value", value), path, found);
+                walk_entries(shape, of, values, "Map value", value, path, found);
             } else {
                 for (name, entry) in entries {
                     let name = excerpt(name.clone());
@@ -147,7 +147,8 @@ fn walk(shape: &'static Shape, value: &Value, path: &str, found: &mut Vec<Violat
 fn walk_elements(
     list: &'static Shape,
     member: &'static Shape,
-    (whole, elements): (&Value, &[Value]),
+    whole: &Value,
+    elements: &[Value],
     path: &str,
     found: &mut Vec<Violation>,
 ) {
@@ -175,7 +176,8 @@ fn walk_entries(
     map: &'static Shape,
     part: &'static Shape,
     mut parts: impl Iterator<Item = Value>,
-    (which, whole): (&str, &Value),
+    which: &str,
+    whole: &Value,
     path: &str,
     found: &mut Vec<Violation>,
 ) {
@@ -380,12 +382,12 @@ fn render_into(shape: &'static Shape, value: &Value, out: &mut String) {
     }
     match (&shape.kind, value) {
         (Kind::List { member, .. }, Value::Array(elements)) => {
-            joined(out, ("[", "]"), elements, |out, element| {
+            joined(out, "[", "]", elements, |out, element| {
                 render_into(member, element, out);
             });
         }
         (Kind::Map { value: of, .. }, Value::Object(entries)) => {
-            joined(out, ("{", "}"), entries, |out, (key, entry)| {
+            joined(out, "{", "}", entries, |out, (key, entry)| {
                 out.push_str(key);
                 out.push('=');
                 render_into(of, entry, out);
@@ -394,7 +396,7 @@ fn render_into(shape: &'static Shape, value: &Value, out: &mut String) {
         (Kind::Structure { members }, Value::Object(given)) => {
             let present = members.iter().filter_map(|m| Some((m, given.get(m.name)?)));
             out.push_str(shape.name);
-            joined(out, ("(", ")"), present, |out, (member, value)| {
+            joined(out, "(", ")", present, |out, (member, value)| {
                 out.push_str(&lower_camel(member.name));
                 out.push('=');
                 render_into(member.shape, value, out);
@@ -412,7 +414,8 @@ fn render_into(shape: &'static Shape, value: &Value, out: &mut String) {
 
 fn joined<T>(
     out: &mut String,
-    (open, close): (&str, &str),
+    open: &str,
+    close: &str,
     items: impl IntoIterator<Item = T>,
     mut each: impl FnMut(&mut String, T),
 ) {
