@@ -38,13 +38,11 @@ impl Filters {
 
     /// Whether an event passes. `text` is the name of a field of the event that is not JSON. A
     /// pattern for fields inside that field never matches, even if it asks for a missing field. "If
-    /// there is a mismatch, Lambda drops the message."
+    /// there is a mismatch, Lambda drops the message." An event that is too large to compare passes,
+    /// so that it is not lost.
     pub fn accept(&self, event: &Value, text: Option<&str>) -> bool {
         let event = Event::from(event);
-        let matches = |pattern: &Pattern| match text {
-            Some(text) => pattern.matches_with_text(&event, text),
-            None => pattern.matches(&event),
-        };
+        let matches = |pattern: &Pattern| pattern.matches_with_text(&event, text) != Ok(false);
         self.is_empty() || self.0.iter().flatten().any(matches)
     }
 }
@@ -66,5 +64,6 @@ mod tests {
         let filters = Filters::of(&members);
         assert!(filters.accept(&json!({"a": 2}), None));
         assert!(!filters.accept(&json!({"a": 3}), None));
+        assert!(filters.accept(&json!({"a": vec![3; 2_000_000]}), None));
     }
 }

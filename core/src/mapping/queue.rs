@@ -202,7 +202,7 @@ impl QueueMessage {
     /// Whether the message passes the filters. Filters can look into a body that is a JSON object.
     /// They treat any other body as a text.
     pub fn passes(&self, filters: &Filters, record: &str) -> bool {
-        if filters.is_empty() {
+        if filters.is_empty() || crate::json::is_too_large(self.body.as_bytes()) {
             return true;
         }
         let mut record: Value = crate::json::from_str(record).unwrap_or_default();

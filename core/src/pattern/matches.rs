@@ -13,7 +13,7 @@ const DOTS_MAX: usize = 64;
 /// Most objects that the dots of a whole event become. Each takes 700 bytes. The limit is ours.
 const DOTTED_OBJECTS_MAX: usize = 8_192;
 /// Most steps of one pattern for an event, and of all patterns. A step compares a value or 16 bytes
-/// of a text. A pattern that needs more does not match. The limits are ours.
+/// of a text. The limits are ours.
 const PATTERN_WORK_MAX: usize = 2_000_000;
 const EVENT_WORK_MAX: usize = 20_000_000;
 const STEP_BYTES: usize = 16;
@@ -93,21 +93,24 @@ fn merge(into: &mut Map<String, Value>, from: Map<String, Value>) {
 
 impl Pattern {
     /// Whether an event matches.
-    pub fn matches(&self, event: &Event<'_>) -> bool {
-        self.evaluate(event, None)
+    ///
+    /// # Errors
+    /// The comparison needs too many steps, so its result is unknown.
+    pub fn matches(&self, event: &Event<'_>) -> Matched {
+        self.matches_with_text(event, None)
     }
 
     /// Whether an event matches that has a text in the field `text`. A condition for fields inside
     /// of that text is never met, even if it asks for a missing field.
-    pub fn matches_with_text(&self, event: &Event<'_>, text: &str) -> bool {
-        self.evaluate(event, Some(text))
-    }
-
-    fn evaluate(&self, event: &Event<'_>, text: Option<&str>) -> bool {
+    ///
+    /// # Errors
+    /// As [`Self::matches`].
+    pub fn matches_with_text(&self, event: &Event<'_>, text: Option<&str>) -> Matched {
         let granted = event.work.left().min(PATTERN_WORK_MAX);
         let work = Allowance::new(granted);
         let matched = all(&self.0, &event.value, text, &work);
-        event.work.spend(granted - work.left()).is_ok() && matched == Ok(true)
+        event.work.spend(granted - work.left())?;
+        matched
     }
 }
 

@@ -11,7 +11,7 @@ fn pattern(pattern: &Value) -> Pattern {
 /// Checks for each pattern whether the event matches.
 fn check(event: &Value, table: impl IntoIterator<Item = (Value, bool)>) {
     for (wanted, expected) in table {
-        let matches = pattern(&wanted).matches(&Event::from(event));
+        let matches = pattern(&wanted).matches(&Event::from(event)).unwrap();
         assert_eq!(matches, expected, "{wanted}");
     }
 }
@@ -198,10 +198,13 @@ fn names_with_many_dots_do_no_harm() {
     for (dots, is_read) in [(3, true), (63, true), (64, false), (500_000, false)] {
         let (wanted, event) = (json!({ name(dots): [1] }), json!({ name(dots): 1, "b": 2 }));
         let event = Event::from(&event);
-        assert!(pattern(&json!({"b": [2]})).matches(&event), "{dots}");
+        assert!(
+            pattern(&json!({"b": [2]})).matches(&event).unwrap(),
+            "{dots}"
+        );
         let read = Pattern::read(&wanted.to_string());
         assert_eq!(read.is_ok(), is_read, "{dots}");
-        let matches = read.is_ok_and(|read| read.matches(&event));
+        let matches = read.is_ok_and(|read| read.matches(&event).unwrap());
         assert_eq!(matches, is_read, "{dots}");
     }
     // Names inside of objects share the limit.
@@ -209,7 +212,11 @@ fn names_with_many_dots_do_no_harm() {
     for _ in 0..100 {
         event = json!({ name(60): event });
     }
-    assert!(!pattern(&json!({"a": [1]})).matches(&Event::from(&event)));
+    assert!(
+        !pattern(&json!({"a": [1]}))
+            .matches(&Event::from(&event))
+            .unwrap()
+    );
 }
 
 #[test]
@@ -235,7 +242,8 @@ fn an_event_is_compared_with_the_patterns_that_may_match_it_alone() {
     ] {
         let event = Event::from(&event);
         assert_eq!(index.candidates(&event), candidates);
-        let matching = (0..patterns.len()).filter(|number| patterns[*number].matches(&event));
+        let matching =
+            (0..patterns.len()).filter(|number| patterns[*number].matches(&event).unwrap());
         assert!(
             matching
                 .into_iter()
@@ -245,10 +253,10 @@ fn an_event_is_compared_with_the_patterns_that_may_match_it_alone() {
 }
 
 #[test]
-fn a_pattern_that_needs_too_much_work_does_not_match() {
+fn a_pattern_that_needs_too_much_work_is_an_error() {
     let wanted: Vec<u32> = (1..2_000).chain([0]).collect();
     let pattern = Pattern::read(&serde_json::json!({ "a": wanted }).to_string()).unwrap();
     let event = |length| serde_json::json!({ "a": vec![0; length] });
-    assert!(pattern.matches(&Event::from(&event(100))));
-    assert!(!pattern.matches(&Event::from(&event(100_000))));
+    assert!(pattern.matches(&Event::from(&event(100))).unwrap());
+    assert!(pattern.matches(&Event::from(&event(100_000))).is_err());
 }

@@ -42,10 +42,9 @@ pub(crate) async fn keep(
 ) -> Result<(), Error> {
     for (_, view) in home.platform.mirror().all::<Archive>(home.account(), "") {
         let (archive, pattern) = &*view;
-        let matches = pattern
-            .as_ref()
-            .is_none_or(|pattern| pattern.matches(event));
-        if archive.bus != bus || !matches {
+        // An event that is too large to compare is archived, so that it is not lost.
+        let is_excluded = |pattern: &Pattern| pattern.matches(event) == Ok(false);
+        if archive.bus != bus || pattern.as_ref().is_some_and(is_excluded) {
             continue;
         }
         let days = match archive.retention_days {

@@ -138,7 +138,9 @@ pub(crate) async fn test_event_pattern(
         let text = "Parameter Event is not valid. Reason: the event needs the fields id, account, source, time, region and detail-type.";
         return Err(Error::new(codes::VALIDATION, text));
     }
+    let result = pattern.matches(&pattern::Event::from(&event));
+    let result = result.map_err(|_| validation("The event is too large for this pattern."))?;
     Ok(TestEventPatternResponse {
-        result: Some(pattern.matches(&pattern::Event::from(&event))),
+        result: Some(result),
     })
 }

@@ -6,8 +6,10 @@ use std::sync::{Arc, Mutex, PoisonError};
 use hearth_core::ids::AccountId;
 use hearth_core::pattern::{Event, Index};
 use hearth_kit::{Context, Mark};
+use tracing::warn;
 
 use crate::documents::{Rule, RuleView};
+use crate::metrics;
 
 /// The accounts whose rules are in the memory of a gateway. More accounts begin again.
 const ACCOUNTS_MAX: usize = 1_000;
@@ -33,7 +35,8 @@ type Buses = Arc<BTreeMap<String, Bus>>;
 pub(crate) struct Routes(Mutex<HashMap<AccountId, (Mark, Buses)>>);
 
 impl Routes {
-    /// Returns the rules of a bus that match an event.
+    /// Returns the rules of a bus that match an event. A rule that cannot be evaluated counts a
+    /// failed invocation.
     pub(crate) fn matching(
         &self,
         cx: &Context,
@@ -48,7 +51,13 @@ impl Routes {
         let rules = candidates.map(|number| &bus.rules[number]);
         let matches = |rule: &&Arc<RuleView>| {
             let pattern = rule.pattern.as_ref();
-            pattern.is_some_and(|pattern| pattern.matches(event))
+            let matched = pattern.map_or(Ok(false), |pattern| pattern.matches(event));
+            matched.unwrap_or_else(|_| {
+                let (account, name) = (cx.account(), &rule.name);
+                warn!(%account, rule = %name, "an event is too large for the pattern of a rule");
+                metrics::count(cx, name, &["FailedInvocations"]);
+                false
+            })
         };
         rules.filter(matches).cloned().collect()
     }

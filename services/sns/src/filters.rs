@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use hearth_core::bounded::LimitExceeded;
 use hearth_core::pattern::{Event, Pattern};
 use serde_json::{Map, Value};
 
@@ -82,16 +83,22 @@ impl Filter {
     }
 
     /// Whether a message passes. `attributes` is made by [`object`].
-    pub(crate) fn accepts(&self, text: &str, attributes: &Value) -> bool {
+    ///
+    /// # Errors
+    /// The message is too large to compare.
+    pub(crate) fn accepts(&self, text: &str, attributes: &Value) -> Result<bool, LimitExceeded> {
         let Some(pattern) = &self.pattern else {
-            return false;
+            return Ok(false);
         };
         if !self.is_for_body {
             return pattern.matches(&Event::from(attributes));
         }
-        // "If the message body isn't a well-formed JSON object, the message is discarded."
-        let body: Result<Map<String, Value>, _> = hearth_core::json::from_str(text);
-        body.is_ok_and(|body| pattern.matches(&Event::from(&Value::Object(body))))
+        match hearth_core::json::from_str(text) {
+            Ok(body @ Value::Object(_)) => pattern.matches(&Event::from(&body)),
+            Err(_) if hearth_core::json::is_too_large(text.as_bytes()) => Err(LimitExceeded),
+            // "If the message body isn't a well-formed JSON object, the message is discarded."
+            _ => Ok(false),
+        }
     }
 }
 
@@ -212,11 +219,13 @@ mod tests {
         ] {
             let filter = Filter::parse(policy, is_for_body).unwrap();
             assert_eq!(
-                filter.accepts(r#"{"order":{"id":7}}"#, &attributes),
+                filter
+                    .accepts(r#"{"order":{"id":7}}"#, &attributes)
+                    .unwrap(),
                 passes,
                 "{policy}"
             );
-            assert!(!is_for_body || !filter.accepts("no JSON", &attributes));
+            assert!(!is_for_body || filter.accepts("no JSON", &attributes) == Ok(false));
         }
     }
 }

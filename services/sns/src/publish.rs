@@ -116,9 +116,15 @@ impl Target {
             let text = entry.text_for(&view.subscription.protocol);
             (name, view, text)
         });
-        let wanted = all.filter(|(_, view, text)| {
+        let wanted = all.filter(|(name, view, text)| {
             let filter = view.filter.as_ref();
-            filter.is_none_or(|filter| filter.accepts(text, &attributes))
+            let accepted = filter.map_or(Ok(true), |filter| filter.accepts(text, &attributes));
+            accepted.unwrap_or_else(|_| {
+                tracing::warn!(subscription = %name, "a message is too large for a filter policy");
+                let failed = [("NumberOfNotificationsFailed", "Count", 1.0)];
+                metrics::count(&self.home, &self.topic_arn, &failed);
+                false
+            })
         });
         let wanted = wanted.map(|(name, view, text)| (&**name, &view.subscription, text));
         wanted.collect()

@@ -166,7 +166,7 @@ pub(crate) fn event_pattern(input: &[u8]) {
     let event: Value = bounded::json::from_str(&event).unwrap_or_default();
     let event = pattern::Event::from(&event);
     let candidates = pattern::Index::new([&parsed]).candidates(&event);
-    assert!(!parsed.matches(&event) || candidates == [0]);
+    assert!(parsed.matches(&event) != Ok(true) || candidates == [0]);
 }
 
 /// Fields: pattern, line.
