@@ -53,7 +53,8 @@ impl AccessLogs {
     pub fn add(
         &self,
         cx: &Context,
-        (destination, stream): (&str, &str),
+        destination: &str,
+        stream: &str,
         role: Option<String>,
         mut text: String,
     ) {

@@ -1,6 +1,7 @@
 //! Parameter mappings: `integration.request.header.a` from `method.request.querystring.b`.
 //! <https://docs.aws.amazon.com/apigateway/latest/developerguide/request-response-data-mappings.html>
 
+use hearth_core::bounded::LimitExceeded;
 use http::HeaderMap;
 use serde_json::{Map, Value};
 
@@ -104,16 +105,19 @@ impl Mapping {
     }
 
     /// Returns the values of the new parameter. There is none if the origin has no value.
-    pub fn values(&self, given: &Given<'_>) -> Vec<String> {
+    ///
+    /// # Errors
+    /// The mappings together would read too many bytes of the body.
+    pub fn values(&self, given: &Given<'_>) -> Result<Vec<String>, LimitExceeded> {
         if self.reads_body() && given.body.len() > self.body_max_bytes {
-            return Vec::new();
+            return Err(LimitExceeded);
         }
         let one = |value: Option<&Value>| value.and_then(scalar).into_iter().collect();
         let chosen = |mut values: Vec<String>, all: bool| match all {
             true => values,
             false => values.pop().into_iter().collect(),
         };
-        match &self.from {
+        Ok(match &self.from {
             Source::Static(text) => vec![text.clone()],
             Source::Context(path) => {
                 let pointer = format!("/{}", path.replace('.', "/"));
@@ -152,7 +156,7 @@ impl Mapping {
                     .into_iter()
                     .collect()
             }
-        }
+        })
     }
 }
 
@@ -198,30 +202,29 @@ fn scalar(value: &Value) -> Option<String> {
     }
 }
 
-/// The length after which variables in a setting are no longer replaced. Each variable may be long, and
-/// may be repeated thousands of times.
+/// The longest setting after its variables are replaced. Each variable may be long, and may be
+/// repeated thousands of times.
 pub const EXPANDED_MAX_BYTES: usize = 256 << 10;
 
-/// Replaces `${stageVariables.name}` in a text, up to [`EXPANDED_MAX_BYTES`].
-pub fn with_variables(text: &str, variables: &Map<String, Value>) -> String {
+/// Replaces `${stageVariables.name}` in a text.
+///
+/// # Errors
+/// The result exceeds [`EXPANDED_MAX_BYTES`].
+pub fn with_variables(text: &str, variables: &Map<String, Value>) -> Result<String, LimitExceeded> {
     const BEGIN: &str = "${stageVariables.";
     let (mut done, mut rest) = (String::new(), text);
-    while done.len() <= EXPANDED_MAX_BYTES
-        && let Some((before, after)) = rest.split_once(BEGIN)
-    {
+    while let Some((before, after)) = rest.split_once(BEGIN) {
         let Some((name, behind)) = after.split_once('}') else {
             break;
         };
-        done.push_str(before);
-        done.push_str(
-            variables
-                .get(name)
-                .and_then(Value::as_str)
-                .unwrap_or_default(),
-        );
+        let value = variables.get(name).and_then(Value::as_str);
+        done.extend([before, value.unwrap_or_default()]);
+        if done.len() > EXPANDED_MAX_BYTES {
+            return Err(LimitExceeded);
+        }
         rest = behind;
     }
-    done + rest
+    Ok(done + rest)
 }
 
 #[cfg(test)]
@@ -262,13 +265,15 @@ mod tests {
             ("method.request.body.none", vec![]),
         ] {
             let mapping = Mapping::new("integration.request.header.to", from).unwrap();
-            assert_eq!(mapping.values(&given), values, "{from}");
+            assert_eq!(mapping.values(&given).unwrap(), values, "{from}");
         }
         assert!(Mapping::new("other", "'a'").is_none());
         let uri = with_variables(
             "http://${stageVariables.v}.a/${stageVariables.none}${x",
             given.variables,
         );
-        assert_eq!(uri, "http://var.a/${x");
+        assert_eq!(uri.unwrap(), "http://var.a/${x");
+        let long = "${stageVariables.v}".repeat(100_000);
+        assert_eq!(with_variables(&long, given.variables), Err(LimitExceeded));
     }
 }

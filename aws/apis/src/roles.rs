@@ -94,7 +94,11 @@ impl RoleUses {
         self.0
             .values()
             .filter(|used| used.target.to_string().contains("stageVariables"))
-            .try_for_each(|used| authorize_pass(cx, &with_variables(&used.role, variables)))
+            .try_for_each(|used| {
+                let role = with_variables(&used.role, variables);
+                let too_long = |_| Error::validation("A role is too long with its variables.");
+                authorize_pass(cx, &role.map_err(too_long)?)
+            })
     }
 }
 

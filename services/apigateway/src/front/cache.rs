@@ -145,7 +145,9 @@ fn key(exchange: &Exchange<'_>, route: &Route) -> String {
     };
     let given = exchange.given(&route.parameters, &exchange.context);
     let parameters = route.method.integration.cache_keys.iter();
-    let parameters: Vec<_> = parameters.map(|mapping| mapping.values(&given)).collect();
+    let parameters: Vec<_> = parameters
+        .map(|mapping| mapping.values(&given).ok())
+        .collect();
     let body = (!exchange.body.is_empty()).then(|| Sha256::digest(&exchange.body).to_vec());
     let accept = exchange.header(&ACCEPT);
     json!([

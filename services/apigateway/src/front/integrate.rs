@@ -90,7 +90,7 @@ async fn streamed(
     payload: Bytes,
 ) -> Result<Response<Bytes>, Refusal> {
     let broken = |_: Failure| Refusal::broken(500);
-    let uri = with_variables(&integration.uri, &exchange.variables);
+    let uri = expand(exchange, &integration.uri).map_err(broken)?;
     let function = function_of(&uri).ok_or_else(|| Refusal::broken(500))?;
     if let Some(role) = &integration.credentials {
         let role = with_role(exchange, role).map_err(broken)?;
@@ -147,7 +147,13 @@ pub(super) fn with_role(exchange: &Exchange<'_>, role: &str) -> Result<Context, 
             ..cx.clone()
         });
     }
-    assume_role(cx, &with_variables(role, &exchange.variables))
+    assume_role(cx, &expand(exchange, role)?)
+}
+
+/// Replaces the stage variables in a setting.
+fn expand(exchange: &Exchange<'_>, setting: &str) -> Result<String, Failure> {
+    let expanded = with_variables(setting, &exchange.variables);
+    expanded.map_err(|error| Failure::new("ConfigurationError", error.to_string(), 500))
 }
 
 /// Invokes the function in an integration's address. The function's policy must allow it, or the
@@ -158,7 +164,7 @@ pub(super) async fn invoke(
     source_arn: &str,
     payload: Bytes,
 ) -> Result<Invoked, Failure> {
-    let uri = with_variables(uri, &exchange.variables);
+    let uri = expand(exchange, uri)?;
     let function = function_of(&uri);
     let function = function.ok_or_else(|| Failure::new("NotFound", "no function", 404))?;
     let role = role.map(|role| with_role(exchange, role)).transpose()?;

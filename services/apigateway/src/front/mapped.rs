@@ -210,7 +210,7 @@ fn request(
     headers.remove(CONTENT_ENCODING);
     let mut path = Map::new();
     for mapping in &integration.parameters {
-        let values = mapping.values(&given);
+        let values = mapping.values(&given).map_err(|_| Refusal::broken(500))?;
         let named = values
             .iter()
             .map(|value| (mapping.name.clone(), value.clone()));
@@ -236,7 +236,8 @@ fn request(
     {
         headers.entry(CONTENT_TYPE).or_insert(kind.clone());
     }
-    let mut uri = with_variables(&integration.uri, &exchange.variables);
+    let uri = with_variables(&integration.uri, &exchange.variables);
+    let mut uri = uri.map_err(|_| Refusal::broken(500))?;
     for (name, value) in &path {
         uri = uri.replace(&format!("{{{name}}}"), value.as_str().unwrap_or_default());
     }
@@ -268,13 +269,18 @@ fn override_headers(headers: &mut HeaderMap, values: Vec<(String, Vec<String>)>)
 }
 
 /// Returns the integration response for an answer: the first with a pattern that matches, or the
-/// one without a pattern.
+/// one without a pattern. `None` also if the text is too long for a pattern.
 fn choose<'a>(responses: &'a [Mapped], received: &Received) -> Option<&'a Mapped> {
     let status = received.status.to_string();
     let text = received.selected_by.as_deref().unwrap_or(&status);
-    let matches = |mapped: &&Mapped| mapped.pattern.as_ref().is_some_and(|p| p.is_match(text));
-    let default = || responses.iter().find(|mapped| mapped.pattern.is_none());
-    responses.iter().find(matches).or_else(default)
+    for mapped in responses {
+        if let Some(pattern) = &mapped.pattern
+            && pattern.searcher(text).ok()?.is_match(text)
+        {
+            return Some(mapped);
+        }
+    }
+    responses.iter().find(|mapped| mapped.pattern.is_none())
 }
 
 /// Maps the answer of an endpoint.
@@ -331,7 +337,7 @@ fn respond(
         .iter()
         .filter(|mapping| mapping.place == Place::Header)
     {
-        let values = mapping.values(&given);
+        let values = mapping.values(&given).map_err(|_| Refusal::broken(500))?;
         if !values.is_empty() {
             set(&mut headers, mapping, values);
         }

@@ -171,7 +171,8 @@ fn log(exchange: &Exchange<'_>, refused: Option<&Refusal>, response: &Response<B
     let logs = exchange.cx.part::<AccessLogs>();
     logs.add(
         exchange.cx,
-        (destination, &stream),
+        destination,
+        &stream,
         log_role(exchange.cx),
         line,
     );

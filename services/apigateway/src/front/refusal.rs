@@ -11,6 +11,8 @@ use serde_json::{Map, Value, json};
 use super::exchange::Exchange;
 use crate::responses::{general, status};
 
+const JSON: &str = "application/json";
+
 /// A refused request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Refusal {
@@ -146,8 +148,11 @@ impl Refusal {
         let asked = own.and_then(|own| own.text("statusCode")).and_then(number);
         let code = asked.or(self.status).or_else(|| number(status(self.kind)?));
         let context = self.context(exchange);
-        let (content_type, body) =
-            self.body(own.and_then(|own| own.map("responseTemplates")), &context);
+        let templates = own.and_then(|own| own.map("responseTemplates"));
+        let (code, (content_type, body)) = match self.body(templates, &context) {
+            Some(body) => (code, body),
+            None => (None, Self::broken(500).default_body()),
+        };
         let mut response = Response::new(Bytes::from(body));
         *response.status_mut() = code
             .and_then(|code| StatusCode::from_u16(code).ok())
@@ -165,9 +170,13 @@ impl Refusal {
         {
             let name = HeaderName::try_from(mapping.name.as_str());
             let values = mapping.values(&exchange.given(&none, &context));
+            let Ok(values) = values else {
+                *response.status_mut() = StatusCode::INTERNAL_SERVER_ERROR;
+                break;
+            };
             let value = values.first().map(|value| HeaderValue::from_str(value));
             if let (Ok(name), Some(Ok(value))) = (name, value) {
-                headers.insert(name, value);
+                response.headers_mut().insert(name, value);
             }
         }
         response
@@ -185,9 +194,12 @@ impl Refusal {
         context
     }
 
-    /// Returns content type and text. Without a template, the member of a denial has a capital.
-    fn body(&self, templates: Option<&Map<String, Value>>, context: &Value) -> (String, String) {
-        const JSON: &str = "application/json";
+    /// Returns content type and text. `None` if the template's result is too long.
+    fn body(
+        &self,
+        templates: Option<&Map<String, Value>>,
+        context: &Value,
+    ) -> Option<(String, String)> {
         let of_json = templates.and_then(|templates| templates.get(JSON));
         let any = || templates.and_then(|templates| templates.values().next());
         let text = of_json.or_else(any).and_then(Value::as_str);
@@ -197,35 +209,33 @@ impl Refusal {
         };
         let kind = kind.map_or(JSON, String::as_str).to_owned();
         match text {
-            Some(text) => (kind, substituted(text, context)),
-            None => {
-                let member = if self.kind == "ACCESS_DENIED" {
-                    "Message"
-                } else {
-                    "message"
-                };
-                (kind, json!({ member: self.message }).to_string())
-            }
+            Some(text) => Some((kind, substituted(text, context)?)),
+            None => Some(self.default_body()),
         }
+    }
+
+    /// Returns content type and text without a template. The member of a denial has a capital.
+    fn default_body(&self) -> (String, String) {
+        let member = match self.kind {
+            "ACCESS_DENIED" => "Message",
+            _ => "message",
+        };
+        (JSON.to_owned(), json!({ member: self.message }).to_string())
     }
 }
 
 /// Replaces `$context.a.b` and `$stageVariables.a` in a template. Gateway responses have no other
-/// expressions.
-fn substituted(template: &str, context: &Value) -> String {
+/// expressions. `None` if the result exceeds [`EXPANDED_MAX_BYTES`].
+fn substituted(template: &str, context: &Value) -> Option<String> {
     let (mut done, mut rest) = (String::new(), template);
-    while done.len() <= EXPANDED_MAX_BYTES
-        && let Some(at) = rest.find('$')
-    {
+    while let Some(at) = rest.find('$') {
         done.push_str(&rest[..at]);
         let name = &rest[at + 1..];
         let is_part = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-');
         let end = name.find(|c| !is_part(c)).unwrap_or(name.len());
         let path = name[..end].trim_end_matches('.');
-        let pointer = match path.strip_prefix("context.") {
-            Some(path) => format!("/{}", path.replace('.', "/")),
-            None => format!("/{}", path.replace('.', "/")),
-        };
+        let member = path.strip_prefix("context.").unwrap_or(path);
+        let pointer = format!("/{}", member.replace('.', "/"));
         let is_known = path.starts_with("context.") || path.starts_with("stageVariables.");
         match context.pointer(&pointer) {
             _ if !is_known => done.push_str(&rest[at..=at + path.len()]),
@@ -233,9 +243,12 @@ fn substituted(template: &str, context: &Value) -> String {
             Some(Value::Null) | None => {}
             Some(other) => done.push_str(&other.to_string()),
         }
+        if done.len() > EXPANDED_MAX_BYTES {
+            return None;
+        }
         rest = &name[path.len()..];
     }
-    done + rest
+    Some(done + rest)
 }
 
 #[cfg(test)]
@@ -256,8 +269,10 @@ mod tests {
             ("$other $ $context.none", "$other $ "),
             ("5 $", "5 $"),
         ] {
-            assert_eq!(substituted(template, &context), text);
+            assert_eq!(substituted(template, &context).unwrap(), text);
         }
+        let long = "$context.error".repeat(20_000);
+        assert_eq!(substituted(&long, &context), None);
     }
 
     #[test]

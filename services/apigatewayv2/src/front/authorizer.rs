@@ -88,7 +88,7 @@ async fn token(
         response
     };
     let source = authorizer.sources.first().map_or("", String::as_str);
-    let sent = expand(source, |name| asked.variable(name));
+    let sent = expand(source, |name| asked.variable(name)).ok_or_else(failed)?;
     let token = match sent.split_once(' ') {
         Some((scheme, token)) if scheme.eq_ignore_ascii_case("bearer") => token.trim(),
         _ => sent.trim(),
@@ -126,13 +126,14 @@ async fn function(
         return Err(forbidden());
     };
     let values = authorizer.sources.iter();
-    let values: Vec<String> = values
+    let values: Option<Vec<String>> = values
         .map(|source| match source.strip_prefix("route.") {
             // WebSocket APIs have another form: `route.request.header.Auth`.
-            Some(name) => asked.variable(name).unwrap_or_default(),
+            Some(name) => Some(asked.variable(name).unwrap_or_default()),
             None => expand(source, |name| asked.variable(name)),
         })
         .collect();
+    let values = values.ok_or_else(failed)?;
     // "If you specify identity sources, the request must have all of them."
     if values.iter().any(String::is_empty) {
         return Err(unauthorized());
@@ -185,7 +186,7 @@ async fn invoked(
         event["authorizationToken"] = values.join(",").into();
     }
     let resource = format!("{}/authorizers/{}", asked.address.api.id, authorizer.id);
-    let uri = expand(uri, |name| asked.variable(name));
+    let uri = expand(uri, |name| asked.variable(name)).ok_or_else(failed)?;
     let source = asked.cx.arn("execute-api", &resource);
     let function = (uri.as_str(), credentials.as_deref());
     let payload = call_function(asked.cx, function, &source, event.to_string().into());

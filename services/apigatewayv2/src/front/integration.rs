@@ -75,8 +75,8 @@ pub(crate) async fn run(mut asked: Asked<'_>, integration: &Integration) -> Resp
     let platform = &asked.cx.platform;
     let time = Duration::from_millis(integration.timeout_ms);
     let is_action = integration.subtype.is_some();
-    if !is_action {
-        asked.change(&integration.parameters);
+    if !is_action && asked.change(&integration.parameters).is_none() {
+        return failed();
     }
     let work = async {
         match (integration.kind.as_str(), &integration.subtype) {
@@ -90,8 +90,10 @@ pub(crate) async fn run(mut asked: Asked<'_>, integration: &Integration) -> Resp
         Either::Left((answer, _)) => answer,
         Either::Right(_) => late(),
     };
-    if let Some(changes) = integration.responses.get(answer.status().as_str()) {
-        asked.change_answer(&mut answer, changes);
+    if let Some(changes) = integration.responses.get(answer.status().as_str())
+        && asked.change_answer(&mut answer, changes).is_none()
+    {
+        return failed();
     }
     answer
 }
@@ -101,7 +103,9 @@ async fn invoke(asked: &Asked<'_>, integration: &Integration) -> Response<Bytes>
     if event.len() > hearth_core::limits::SYNC_REQUEST_MAX_BYTES {
         return refusal(StatusCode::PAYLOAD_TOO_LARGE, "Request Entity Too Large");
     }
-    let uri = expand(&integration.uri, |name| asked.variable(name));
+    let Some(uri) = expand(&integration.uri, |name| asked.variable(name)) else {
+        return failed();
+    };
     let function = (uri.as_str(), integration.credentials.as_deref());
     let source = asked.source_arn();
     let payload = call_function(asked.cx, function, &source, event.into());
@@ -145,7 +149,9 @@ pub(crate) async fn call_function(
 async fn fetch(asked: &Asked<'_>, integration: &Integration) -> Response<Bytes> {
     const OF_THE_CONNECTION: [HeaderName; 5] =
         [CONNECTION, CONTENT_LENGTH, HOST, TRANSFER_ENCODING, UPGRADE];
-    let mut uri = expand(&integration.uri, |name| asked.variable(name));
+    let Some(mut uri) = expand(&integration.uri, |name| asked.variable(name)) else {
+        return failed();
+    };
     for (name, value) in &asked.path_parameters {
         let value = utf8_percent_encode(value, IN_PATH).to_string();
         uri = uri.replace(&format!("{{{name}}}"), &value);
@@ -202,12 +208,15 @@ async fn act(asked: &Asked<'_>, integration: &Integration, action: &str) -> Resp
     };
     let parameters = integration.parameters.iter();
     let parameters = parameters.filter(|(name, _)| *name != "Region");
-    let members: Map<String, Value> = parameters
+    let members: Option<Map<String, Value>> = parameters
         .map(|(name, expression)| {
-            let value = expand(expression, |name| asked.variable(name));
-            (name.clone(), member(name, value))
+            let value = expand(expression, |name| asked.variable(name))?;
+            Some((name.clone(), member(name, value)))
         })
         .collect();
+    let Some(members) = members else {
+        return failed();
+    };
     let input = match *operation {
         "PutEvents" => json!({"Entries": [members]}),
         _ => members.into(),

@@ -24,12 +24,12 @@ const IN_QUERY: &AsciiSet = &NON_ALPHANUMERIC
 const EXPANDED_MAX_BYTES: usize = 1 << 20;
 
 /// Returns a text with its expressions replaced: `$request.header.a`, or `a${context.stage}b`. An
-/// unknown variable is an empty text, and so is too long a result.
-pub(crate) fn expand(text: &str, variable: impl Fn(&str) -> Option<String>) -> String {
+/// unknown variable is an empty text, and `None` is too long a result.
+pub(crate) fn expand(text: &str, variable: impl Fn(&str) -> Option<String>) -> Option<String> {
     if let Some(name) = text.strip_prefix('$')
         && !name.starts_with('{')
     {
-        return variable(name).unwrap_or_default();
+        return Some(variable(name).unwrap_or_default());
     }
     let mut expanded = String::new();
     let mut rest = text;
@@ -40,11 +40,11 @@ pub(crate) fn expand(text: &str, variable: impl Fn(&str) -> Option<String>) -> S
         expanded.push_str(before);
         expanded.push_str(&variable(name).unwrap_or_default());
         if expanded.len() > EXPANDED_MAX_BYTES {
-            return String::new();
+            return None;
         }
         rest = after;
     }
-    expanded + rest
+    Some(expanded + rest)
 }
 
 /// Returns a part of a JSON body: `a.b[0]`, after the dot that follows `body`.
@@ -94,10 +94,10 @@ impl Asked<'_> {
         }
     }
 
-    /// Changes the request as an integration wants it.
-    pub(crate) fn change(&mut self, changes: &BTreeMap<String, String>) {
+    /// Changes the request as an integration wants it. `None` if a value is too long.
+    pub(crate) fn change(&mut self, changes: &BTreeMap<String, String>) -> Option<()> {
         for (place, expression) in changes {
-            let value = expand(expression, |name| self.variable(name));
+            let value = expand(expression, |name| self.variable(name))?;
             let Some((action, place)) = place.split_once(':') else {
                 continue;
             };
@@ -111,6 +111,7 @@ impl Asked<'_> {
                 self.address.rest = path;
             }
         }
+        Some(())
     }
 
     fn change_query(&mut self, (action, name): (&str, &str), value: &str) {
@@ -135,12 +136,12 @@ impl Asked<'_> {
         }
     }
 
-    /// Changes the answer of an integration.
+    /// Changes the answer of an integration. `None` if a value is too long.
     pub(crate) fn change_answer(
         &self,
         answer: &mut Response<Bytes>,
         changes: &BTreeMap<String, String>,
-    ) {
+    ) -> Option<()> {
         let (sent, body) = (answer.headers().clone(), answer.body().clone());
         let variable = |name: &str| {
             let Some(name) = name.strip_prefix("response.") else {
@@ -158,7 +159,7 @@ impl Asked<'_> {
             }
         };
         for (place, expression) in changes {
-            let value = expand(expression, variable);
+            let value = expand(expression, variable)?;
             let Some((action, place)) = place.split_once(':') else {
                 continue;
             };
@@ -172,6 +173,7 @@ impl Asked<'_> {
                 }
             }
         }
+        Some(())
     }
 }
 
@@ -201,8 +203,10 @@ mod tests {
             ("${context.a", "${context.a"),
             ("plain $5", "plain $5"),
         ] {
-            assert_eq!(expand(text, variable), expected, "{text}");
+            assert_eq!(expand(text, variable).unwrap(), expected, "{text}");
         }
+        let long = |_: &str| Some("a".repeat(EXPANDED_MAX_BYTES));
+        assert_eq!(expand("${a}${a}", long), None);
     }
 
     #[test]

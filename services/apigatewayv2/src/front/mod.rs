@@ -191,5 +191,5 @@ fn write(cx: &Context, (api, stage): (&str, &Staged), line: &str, response: &Res
     });
     let stream = format!("{api}/{}", stage.name);
     let logs = cx.part::<AccessLogs>();
-    logs.add(cx, (destination, &stream), None, line);
+    logs.add(cx, destination, &stream, None, line);
 }

@@ -11,6 +11,7 @@ use hearth_aws_apis::roles::assume_role;
 use hearth_aws_apis::vtl::{self, Template};
 use hearth_aws_apis::{services, web};
 use hearth_aws_protocol::proxy::reply::Reply;
+use hearth_core::bounded::LimitExceeded;
 use hearth_core::bounded::regex::{self, Regex};
 use hearth_kit::Context;
 use http::StatusCode;
@@ -65,9 +66,12 @@ impl Templates {
         }
     }
 
-    /// Returns the selected template. `None`: there is none.
+    /// Returns the selected template. `None`: there is none. As for an invalid template, the
+    /// inner value is `None` if the key is too long.
     fn select(&self, variable: impl Fn(&str) -> Option<String>) -> Option<&Option<Template>> {
-        let key = selected(&self.selection, variable);
+        let Some(key) = selected(&self.selection, variable) else {
+            return Some(&None);
+        };
         self.all.get(&key).or_else(|| self.all.get(DEFAULT))
     }
 }
@@ -77,9 +81,9 @@ fn string(part: &Object, name: &str) -> String {
 }
 
 /// Returns the key that an expression selects. A literal key has a backslash: `\$default`.
-fn selected(expression: &str, variable: impl Fn(&str) -> Option<String>) -> String {
+fn selected(expression: &str, variable: impl Fn(&str) -> Option<String>) -> Option<String> {
     match expression.strip_prefix('\\') {
-        Some(literal) => literal.to_owned(),
+        Some(literal) => Some(literal.to_owned()),
         None => expand(expression, variable),
     }
 }
@@ -119,15 +123,16 @@ impl Mapped {
         }))
     }
 
-    /// Returns the response for a selected text.
-    fn response(&self, text: &str) -> Option<&Answer> {
-        let matches = |answer: &&Answer| answer.pattern.as_ref().is_some_and(|p| p.is_match(text));
-        let default = || {
-            self.responses
-                .iter()
-                .find(|answer| answer.pattern.is_none())
-        };
-        self.responses.iter().find(matches).or_else(default)
+    /// Returns the response for a selected text, or an error if the text is too long for a pattern.
+    fn response(&self, text: &str) -> Result<Option<&Answer>, LimitExceeded> {
+        for response in &self.responses {
+            if let Some(pattern) = &response.pattern
+                && pattern.searcher(text)?.is_match(text)
+            {
+                return Ok(Some(response));
+            }
+        }
+        Ok(self.responses.iter().find(|one| one.pattern.is_none()))
     }
 }
 
@@ -203,7 +208,9 @@ impl Message<'_> {
                 Some(_) => None,
             }
         };
-        let response = mapped.response(&selected(&mapped.selection, variable));
+        let response = mapped
+            .response(&selected(&mapped.selection, variable)?)
+            .ok()?;
         let template = response.and_then(|response| response.templates.select(variable));
         let body = match template {
             Some(template) => {
@@ -234,7 +241,7 @@ impl Message<'_> {
         if integration.kind == "MOCK" {
             return Received::mock(&body);
         }
-        let sent = self.sent((integration, uri), &mapped.parameters, body);
+        let sent = self.sent((integration, uri), &mapped.parameters, body)?;
         if integration.kind == "HTTP" {
             return web::ask(self.cx, (self.api, None), sent).await.ok();
         }
@@ -253,13 +260,13 @@ impl Message<'_> {
         }
     }
 
-    /// Returns the request to an endpoint.
+    /// Returns the request to an endpoint. `None` if the body is too large for the mappings.
     fn sent(
         &self,
         (integration, mut uri): (&Integration, String),
         parameters: &[Mapping],
         body: Bytes,
-    ) -> Sent {
+    ) -> Option<Sent> {
         let texts = |name: &str| {
             let members = self.members(name).into_iter();
             members.filter_map(|(name, value)| Some((name, value.as_str()?.to_owned())))
@@ -283,7 +290,7 @@ impl Message<'_> {
         let (mut headers, mut query) = (HeaderMap::new(), Vec::new());
         headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
         for mapping in parameters {
-            for value in mapping.values(&given) {
+            for value in mapping.values(&given).ok()? {
                 let name = mapping.name.as_str();
                 match mapping.place {
                     Place::Query => query.push((name.to_owned(), value)),
@@ -301,12 +308,12 @@ impl Message<'_> {
             "" | "ANY" => "POST",
             method => method,
         };
-        Sent {
+        Some(Sent {
             method: method.to_owned(),
             uri,
             query,
             headers,
             body,
-        }
+        })
     }
 }

@@ -180,6 +180,9 @@ async fn on_message(cx: &Context, connection: &Connection, message: Message) -> 
     let key = expand(&connection.api.selection, |name| {
         part_of_body(&body, name.strip_prefix("request.body.")?)
     });
+    let Some(key) = key else {
+        return refused("Internal server error");
+    };
     let own = |key: &str| !["$connect", "$disconnect"].contains(&key);
     let named = program.named(&key).filter(|route| own(&route.key));
     let route = named.or_else(|| program.named("$default"));
@@ -231,7 +234,7 @@ async fn run(
         let line = access_log::line(format, |name| access_log::member(&context, name));
         let stream = format!("{}/{}", connection.api.id, stage.name);
         cx.part::<AccessLogs>()
-            .add(cx, (destination, &stream), None, line);
+            .add(cx, destination, &stream, None, line);
     }
     answered
 }
@@ -247,7 +250,7 @@ async fn ask(
         let name = name.strip_prefix("stageVariables.")?;
         stage.variables.get(name).cloned()
     };
-    let uri = expand(&integration.uri, variable);
+    let uri = expand(&integration.uri, variable).ok_or(Failed)?;
     let place = format!("{}/{}/{}", connection.api.id, connection.stage, route.key);
     let source_arn = cx.arn("execute-api", &place);
     if let Some(mapped) = &integration.mapped {
