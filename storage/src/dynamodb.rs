@@ -15,7 +15,6 @@ use hearth_node::{Seams, blocking};
 use http::StatusCode;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde_json::Value;
 use tracing::{error, warn};
 
 use crate::json::{Answer, Backend, Front, Problem};
@@ -108,6 +107,7 @@ impl Backend for Tables {
             return error_answer(&match error {
                 LimitError::Document(text) => DynoxideError::SerializationException(text),
                 LimitError::Expression(text) => DynoxideError::ValidationException(text),
+                LimitError::Memory => DynoxideError::ValidationException(error.to_string()),
             });
         }
         let text = renamed(&String::from_utf8_lossy(body), &self.ours, &self.theirs);
@@ -156,55 +156,58 @@ impl Backend for Tables {
 
 /// Replaces the region and the account in the members that name resources. Items keep their values,
 /// because a string of an item is never the value of such a member itself.
+///
+/// The document is not parsed, since its parsed form may be a hundred times as large.
 fn renamed(text: &str, from: &Place, to: &Place) -> String {
     if !text.contains(&from.region) {
         return text.to_owned();
     }
-    let Ok(mut document) = serde_json::from_str(text) else {
-        return text.to_owned();
-    };
-    rename(&mut document, from, to);
-    document.to_string()
+    let (mut out, mut rest, mut name) = (String::with_capacity(text.len()), text, "");
+    while let Some((between, string, after)) = next_string(rest) {
+        out.push_str(between);
+        let is_member = between.trim() == ":";
+        match is_member.then(|| rename(name, string, from, to)).flatten() {
+            Some(new) => out.push_str(&new),
+            None => out.push_str(string),
+        }
+        (rest, name) = (after, &string[1..string.len() - 1]);
+    }
+    out + rest
 }
 
-fn rename(value: &mut Value, from: &Place, to: &Place) {
-    match value {
-        Value::Array(all) => all.iter_mut().for_each(|one| rename(one, from, to)),
-        Value::Object(members) => {
-            for (name, member) in members {
-                match member {
-                    // Requests may name a table by its ARN, which dynoxide does not know. Policies
-                    // decide about a text with another start as about a name.
-                    Value::String(text) if name == "TableName" => {
-                        let arn = text.strip_prefix("arn:aws:dynamodb");
-                        let rest = arn.and_then(|rest| rest.strip_prefix(&*from.part));
-                        let table = rest.and_then(|rest| rest.strip_prefix("table/"));
-                        if let Some(table) = table.map(str::to_owned) {
-                            *text = table;
-                        }
-                    }
-                    Value::String(text) if name.ends_with("Arn") => {
-                        if let Some((service, rest)) = text.split_once(&from.part) {
-                            *text = format!("{service}{}{rest}", to.part);
-                        }
-                        if text.contains("/stream/")
-                            && let Some(shown) = streams::shown(text)
-                        {
-                            *text = shown;
-                        }
-                    }
-                    Value::String(text) if name.ends_with("StreamLabel") => {
-                        if let Some(shown) = streams::shown(text) {
-                            *text = shown;
-                        }
-                    }
-                    Value::String(text) if name == "awsRegion" => text.clone_from(&to.region),
-                    other => rename(other, from, to),
-                }
-            }
+/// Splits JSON before and after its first string, which keeps its quotation marks.
+fn next_string(text: &str) -> Option<(&str, &str, &str)> {
+    let start = text.find('"')?;
+    let mut end = start + 1;
+    loop {
+        match text.as_bytes().get(end)? {
+            b'"' => return Some((&text[..start], &text[start..=end], &text[end + 1..])),
+            b'\\' => end += 2,
+            _ => end += 1,
         }
-        _ => {}
     }
+}
+
+/// Returns the new value of a member that names a resource. Both values are JSON strings.
+fn rename(name: &str, string: &str, from: &Place, to: &Place) -> Option<String> {
+    let text = || serde_json::from_str::<String>(string).ok();
+    let new = match name {
+        // Requests may name a table by its ARN, which dynoxide does not know. Policies decide about
+        // a text with another start as about a name.
+        "TableName" => {
+            let prefix = format!("arn:aws:dynamodb{}table/", from.part);
+            text()?.strip_prefix(&prefix)?.to_owned()
+        }
+        "awsRegion" => to.region.clone(),
+        _ if name.ends_with("StreamLabel") => streams::shown(&text()?)?,
+        _ if name.ends_with("Arn") => {
+            let arn = text()?.replacen(&from.part, &to.part, 1);
+            let of_stream = arn.contains("/stream/").then(|| streams::shown(&arn));
+            of_stream.flatten().unwrap_or(arn)
+        }
+        _ => return None,
+    };
+    serde_json::to_string(&new).ok()
 }
 
 /// Reads the request, carries it out and writes the answer.

@@ -19,7 +19,7 @@ mod architecture {
         ("services/kit", "core aws-protocol"),
         ("aws/apis", "core aws-protocol kit"),
         ("logstore", "core node"),
-        ("storage", "node aws-protocol"),
+        ("storage", "bounded node aws-protocol"),
         ("controller", "core proto node"),
         ("worker", "core proto node registry logstore"),
         ("gateway/routing", "core proto node aws-client kit"),

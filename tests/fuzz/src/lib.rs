@@ -28,7 +28,7 @@ mod foreach;
 mod functions;
 #[path = "../../../services/logs/src/insights/mod.rs"]
 mod insights;
-#[path = "../../../storage/src/limits.rs"]
+#[path = "../../../storage/src/limits/mod.rs"]
 mod limits;
 #[path = "../../../services/cloudwatch/src/math.rs"]
 mod math;

@@ -2,11 +2,15 @@
 //! recursive, and their trees are much larger than their input. The checks take linear time and
 //! build no tree.
 
+mod memory;
+
 use std::cell::Cell;
 use std::fmt;
 
 use serde::Deserializer;
 use serde::de::{DeserializeSeed, Error, MapAccess, SeqAccess, Visitor};
+
+use self::memory::{Footprint, Position};
 
 /// The stack for threads that run the servers. Requests within the limits need a small part of it.
 pub const STACK_BYTES: usize = 64 << 20;
@@ -49,6 +53,11 @@ pub enum LimitError {
     /// An expression or a statement is too long or too complex.
     #[error("{0}")]
     Expression(String),
+    /// The engine would need too much memory for the attribute values.
+    #[error(
+        "Item size has exceeded the maximum allowed size: the attributes have too many nested values for this server"
+    )]
+    Memory,
 }
 
 /// Checks the JSON body of a request to DynamoDB, with the expressions and statements in
@@ -57,21 +66,25 @@ pub enum LimitError {
 /// # Errors
 /// The body is not JSON, or exceeds a limit.
 pub fn check_request(body: &[u8]) -> Result<(), LimitError> {
-    check_json(body, VALUES_MAX)
+    if check_json(body, VALUES_MAX)?.total() > hearth_bounded::memory_limit(body.len()) {
+        return Err(LimitError::Memory);
+    }
+    Ok(())
 }
 
 /// Checks the JSON body of a request to Kinesis.
 pub(crate) fn check_kinesis_request(body: &[u8]) -> Result<(), LimitError> {
-    check_json(body, KINESIS_VALUES_MAX)
+    check_json(body, KINESIS_VALUES_MAX).map(drop)
 }
 
-fn check_json(body: &[u8], values_max: usize) -> Result<(), LimitError> {
+fn check_json(body: &[u8], values_max: usize) -> Result<Footprint, LimitError> {
     let (values, exceeded) = (Cell::new(values_max), Cell::new(None));
     let walker = Walker {
         values: &values,
         exceeded: &exceeded,
         depth: 0,
         member: None,
+        position: Position::Request,
     };
     let walked = walker.deserialize(&mut serde_json::Deserializer::from_slice(body));
     walked.map_err(|error| {
@@ -181,6 +194,7 @@ struct Walker<'a> {
     depth: usize,
     /// The name of the member, if a string there is an expression or a statement.
     member: Option<&'static str>,
+    position: Position,
 }
 
 impl Walker<'_> {
@@ -189,15 +203,16 @@ impl Walker<'_> {
         Self {
             depth: self.depth + 1,
             member: members.find(|member| *member == name),
+            position: self.position.child(name),
             ..self
         }
     }
 }
 
 impl<'de> DeserializeSeed<'de> for Walker<'_> {
-    type Value = ();
+    type Value = Footprint;
 
-    fn deserialize<D: Deserializer<'de>>(self, input: D) -> Result<(), D::Error> {
+    fn deserialize<D: Deserializer<'de>>(self, input: D) -> Result<Footprint, D::Error> {
         let left = self.values.get().checked_sub(1);
         self.values
             .set(left.ok_or_else(|| Error::custom("The request has too many values"))?);
@@ -212,33 +227,33 @@ impl<'de> DeserializeSeed<'de> for Walker<'_> {
 }
 
 impl<'de> Visitor<'de> for Walker<'_> {
-    type Value = ();
+    type Value = Footprint;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("a JSON value")
     }
 
-    fn visit_unit<E>(self) -> Result<(), E> {
-        Ok(())
+    fn visit_unit<E>(self) -> Result<Footprint, E> {
+        Ok(Footprint::default())
     }
 
-    fn visit_bool<E>(self, _: bool) -> Result<(), E> {
-        Ok(())
+    fn visit_bool<E>(self, _: bool) -> Result<Footprint, E> {
+        Ok(Footprint::default())
     }
 
-    fn visit_i64<E>(self, _: i64) -> Result<(), E> {
-        Ok(())
+    fn visit_i64<E>(self, _: i64) -> Result<Footprint, E> {
+        Ok(Footprint::default())
     }
 
-    fn visit_u64<E>(self, _: u64) -> Result<(), E> {
-        Ok(())
+    fn visit_u64<E>(self, _: u64) -> Result<Footprint, E> {
+        Ok(Footprint::default())
     }
 
-    fn visit_f64<E>(self, _: f64) -> Result<(), E> {
-        Ok(())
+    fn visit_f64<E>(self, _: f64) -> Result<Footprint, E> {
+        Ok(Footprint::default())
     }
 
-    fn visit_str<E: Error>(self, text: &str) -> Result<(), E> {
+    fn visit_str<E: Error>(self, text: &str) -> Result<Footprint, E> {
         let checked = match self.member {
             None => Ok(()),
             Some(STATEMENT) => check_statement(text),
@@ -247,19 +262,28 @@ impl<'de> Visitor<'de> for Walker<'_> {
         checked.map_err(|error| {
             self.exceeded.set(Some(error));
             Error::custom("An expression exceeds a limit")
-        })
+        })?;
+        Ok(Footprint::of_text(
+            text,
+            self.member == Some("UpdateExpression"),
+        ))
     }
 
-    fn visit_seq<A: SeqAccess<'de>>(self, mut input: A) -> Result<(), A::Error> {
-        while input.next_element_seed(self.child(""))?.is_some() {}
-        Ok(())
-    }
-
-    fn visit_map<A: MapAccess<'de>>(self, mut input: A) -> Result<(), A::Error> {
-        while let Some(name) = input.next_key::<String>()? {
-            input.next_value_seed(self.child(&name))?;
+    fn visit_seq<A: SeqAccess<'de>>(self, mut input: A) -> Result<Footprint, A::Error> {
+        let mut list = Footprint::of_list();
+        while let Some(element) = input.next_element_seed(self.child(""))? {
+            list.add_element(&element);
         }
-        Ok(())
+        Ok(list)
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut input: A) -> Result<Footprint, A::Error> {
+        let mut object = memory::Object::default();
+        while let Some(name) = input.next_key::<String>()? {
+            let member = input.next_value_seed(self.child(&name))?;
+            object.add(name, member);
+        }
+        Ok(object.finish(self.position))
     }
 }
 
@@ -307,6 +331,33 @@ mod tests {
         let insert = format!("INSERT INTO t VALUE {{'a': 'é''{text}', 'b': [{numbers}0]}}");
         assert_eq!(check(STATEMENT, &insert), Ok(()));
         assert_eq!(check("S", &text), Ok(()));
+    }
+
+    #[test]
+    fn values_that_the_engine_multiplies_are_rejected() {
+        let check = |request: serde_json::Value| check_request(request.to_string().as_bytes());
+        let list = |length| json!({"L": vec![json!({"N": "1"}); length]});
+        let nested = (0..30).fold(list(2_000), |inner, _| json!({"M": {"a": inner}}));
+        let update = |copies| {
+            let (text, value) = ("a=:v,".repeat(copies), "v".repeat(300_000));
+            json!({"UpdateExpression": text, "ExpressionAttributeValues": {":v": {"S": value}}})
+        };
+        let item: serde_json::Map<_, _> = (0..1_000).map(|n| (n.to_string(), list(1))).collect();
+        for request in [
+            json!({"Item": {"a": list(100_000)}}),
+            json!({"Item": {"a": nested}}),
+            json!({"Expected": vec![json!({"Item": item}); 25]}),
+            update(500),
+        ] {
+            assert_eq!(check(request), Err(LimitError::Memory));
+        }
+        for request in [
+            json!({"Item": {"a": list(12_000), "b": list(12_000)}}),
+            json!({"RequestItems": {"t": vec![json!({"PutRequest": {"Item": item}}); 25]}}),
+            update(3),
+        ] {
+            assert_eq!(check(request), Ok(()));
+        }
     }
 
     #[test]
