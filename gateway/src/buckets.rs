@@ -26,7 +26,7 @@ use tracing::error;
 use crate::app::App;
 use crate::outside::s3::{Address, Document};
 use crate::outside::xml::{Element, malformed};
-use crate::outside::{self, lookup, public_access};
+use crate::outside::{self, PolicyWork, keys, lookup, public_access};
 
 /// The largest document that is read or written here. `DeleteObjects` has up to 1,000 keys of 1,024
 /// bytes, and each character may be an entity.
@@ -86,12 +86,18 @@ pub(crate) async fn send(
     if let Some(kind) = document.filter(|_| outside::has_conditions(app, cx)) {
         let document = Element::parse(&sent(app, &head.headers, body).await?)?;
         if kind == Document::Deletions {
-            return Box::pin(delete_objects(app, cx, address, (head, document))).await;
+            return Box::pin(delete_objects(app, cx, address, head, document)).await;
         }
         outside::authorize(app, cx, address.needed_for_tags(&head, &document)?).await?;
         body = rewritten(&mut head.headers, &document);
     }
-    with_events(app, cx, address, (head, body)).await
+    Box::pin(keys::check_upload(app, cx, address, &mut head)).await?;
+    let is_download = head.method == Method::GET;
+    let response = with_events(app, cx, address, head, body).await?;
+    if is_download {
+        return Box::pin(keys::check_download(app, cx, address, response)).await;
+    }
+    Ok(response)
 }
 
 /// Deletes the objects that the caller may delete. As on AWS, the response has an error for each
@@ -100,7 +106,8 @@ async fn delete_objects(
     app: &Arc<App>,
     cx: &Context,
     address: &Address,
-    (mut head, mut list): (Parts, Element),
+    mut head: Parts,
+    mut list: Element,
 ) -> Result<Response<Body>, ApiError> {
     list.only(&["Object", "Quiet"])?;
     let quiet = list
@@ -110,10 +117,10 @@ async fn delete_objects(
     if list.name != "Delete" || !(1..=DELETIONS_MAX).contains(&list.children.len()) {
         return Err(malformed());
     }
-    let mut errors = Vec::new();
+    let (mut errors, mut work) = (Vec::new(), PolicyWork::default());
     for mut entry in std::mem::take(&mut list.children) {
         let needed = address.needed_to_delete(&head.headers, &entry)?;
-        match outside::authorize(app, cx, needed).await {
+        match outside::authorize_part(app, cx, needed, &mut work).await {
             Ok(()) => list.children.push(entry),
             Err(error) if error.code() == codes::ACCESS_DENIED => {
                 let members = &mut entry.children;
@@ -138,7 +145,7 @@ async fn delete_objects(
     }
     list.children.extend(quiet);
     let body = rewritten(&mut head.headers, &list);
-    let response = with_events(app, cx, address, (head, body)).await?;
+    let response = with_events(app, cx, address, head, body).await?;
     if errors.is_empty() || !response.status().is_success() {
         return Ok(response);
     }
@@ -174,7 +181,8 @@ async fn with_events(
     app: &Arc<App>,
     cx: &Context,
     Address { bucket, key, .. }: &Address,
-    (head, body): (Parts, Body),
+    head: Parts,
+    body: Body,
 ) -> Result<Response<Body>, ApiError> {
     // The documents about buckets belong to the owner of the buckets, also if another account
     // sends the request.
@@ -194,7 +202,7 @@ async fn with_events(
     let (sender, answer) = oneshot::channel();
     let (own, cx) = (Arc::clone(app), cx.into_owned());
     app.tasks.spawn("events of a bucket", async move {
-        let following = AssertUnwindSafe(follow(&own, &cx, followed, (head, body)));
+        let following = AssertUnwindSafe(follow(&own, &cx, followed, head, body));
         match following.catch_unwind().await {
             Ok(answer) => drop(sender.send(answer)),
             Err(_) => error!("a request with events panicked"),
@@ -210,7 +218,8 @@ async fn follow(
     app: &Arc<App>,
     cx: &Context,
     mut followed: Followed,
-    (mut head, mut body): (Parts, Body),
+    mut head: Parts,
+    mut body: Body,
 ) -> Result<Response<Body>, ApiError> {
     if followed.takes_body() {
         let sent = sent(app, &head.headers, body).await?;

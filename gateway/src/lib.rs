@@ -60,6 +60,7 @@ use crate::http::metrics::Metrics;
 use crate::iam::Iam;
 
 pub use crate::options::{Auth, IamOptions, Options, OptionsError};
+pub use crate::outside::keys::EMBEDDED_ACCESS_KEY_ID;
 pub use hearth_lambda::ProfilesError;
 pub use hearth_node::config::Secret;
 pub use hearth_routing::EventOptions;

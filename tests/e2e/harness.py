@@ -127,6 +127,12 @@ class Cluster:
     def nodes(self, role):
         return [node for node in self.info["nodes"] if node["role"] == role]
 
+    def storage_pid(self):
+        tasks = pathlib.Path(f"/proc/{self.process.pid}/task").glob("*/children")
+        children = [pid for task in tasks for pid in task.read_text().split()]
+        [pid] = [pid for pid in children if b"__storage" in pathlib.Path(f"/proc/{pid}/cmdline").read_bytes()]
+        return int(pid)
+
     def client(self, endpoint=None, service="lambda", retries=0, **config):
         info = self.info
         return boto3.client(

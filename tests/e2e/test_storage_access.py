@@ -3,7 +3,6 @@
 import http.client
 import json
 import os
-import pathlib
 import signal
 import urllib.parse
 
@@ -14,6 +13,7 @@ import botocore.config
 import pytest
 from botocore.exceptions import ClientError
 from harness import Cluster, alive, create, until
+from principals import error_of
 
 TABLE = "arn:aws:dynamodb:us-east-1:000000000000:table/"
 STREAM = "arn:aws:kinesis:us-east-1:000000000000:stream/"
@@ -303,24 +303,77 @@ def test_sources_and_destinations_need_the_role(cluster):
     functions.delete_event_source_mapping(UUID=uuid)
 
 
-def storage_pid(cluster):
-    tasks = pathlib.Path(f"/proc/{cluster.process.pid}/task").glob("*/children")
-    children = [pid for task in tasks for pid in task.read_text().split()]
-    [pid] = [pid for pid in children if b"__storage" in pathlib.Path(f"/proc/{pid}/cmdline").read_bytes()]
-    return int(pid)
+def test_a_policy_for_the_streams_of_a_table_allows_their_list(cluster):
+    stream = table(cluster, "listed")
+    streams = user(cluster, "lister", allow("dynamodb:ListStreams", TABLE + "listed/stream/*"))("dynamodbstreams")
+    assert [one["StreamArn"] for one in streams.list_streams(TableName="listed")["Streams"]] == [stream]
+    denied(streams.list_streams)
+    denied(streams.list_streams, TableName="other")
+    # Lists have no resource with tags.
+    tagged = user(cluster, "not-team-a", allow("*"), deny("*", StringEquals={"aws:ResourceTag/team": "a"}))
+    for call in (tagged("s3").list_buckets, tagged("dynamodb").list_tables, tagged("dynamodbstreams").list_streams, tagged("kinesis").list_streams):
+        call()
+
+
+def test_a_customer_managed_key_controls_the_access_to_the_data(cluster):
+    kms, s3, db, kinesis = (cluster.client(service=one) for one in ("kms", "s3", "dynamodb", "kinesis"))
+    key = kms.create_key()["KeyMetadata"]["Arn"]
+    kms.create_alias(AliasName="alias/keyed", TargetKeyId=key)
+    table(cluster, "keyed", SSESpecification={"Enabled": True, "SSEType": "KMS", "KMSMasterKeyId": "alias/keyed"})
+    assert db.describe_table(TableName="keyed")["Table"]["SSEDescription"]["KMSMasterKeyArn"] == key
+    table(cluster, "managed", SSESpecification={"Enabled": True})
+    assert error(db.update_table, TableName="managed", SSESpecification={"Enabled": True, "KMSMasterKeyId": key}) == "ValidationException"
+    kinesis.create_stream(StreamName="keyed", ShardCount=1)
+    assert error(kinesis.start_stream_encryption, StreamName="keyed", EncryptionType="KMS", KeyId="alias/none") == "KMSNotFoundException"
+    kinesis.start_stream_encryption(StreamName="keyed", EncryptionType="KMS", KeyId="alias/keyed")
+    iterator = kinesis.get_shard_iterator(StreamName="keyed", ShardId="shardId-000000000000", ShardIteratorType="LATEST")["ShardIterator"]
+    bucket(cluster, "keyed")
+    s3.put_object(Bucket="keyed", Key="named", Body=b"x", ServerSideEncryption="aws:kms", SSEKMSKeyId="alias/keyed")
+    default = {"ApplyServerSideEncryptionByDefault": {"SSEAlgorithm": "aws:kms", "KMSMasterKeyID": key}}
+    s3.put_bucket_encryption(Bucket="keyed", ServerSideEncryptionConfiguration={"Rules": [default]})
+    parts = {"Bucket": "keyed", "Key": "parts"}
+    parts["UploadId"] = s3.create_multipart_upload(**parts)["UploadId"]
+    part = {"PartNumber": 1, "ETag": s3.upload_part(**parts, PartNumber=1, Body=b"x")["ETag"]}
+    assert s3.complete_multipart_upload(**parts, MultipartUpload={"Parts": [part]})["SSEKMSKeyId"] == key
+
+    def codes(client):
+        s3, db, kinesis = client("s3"), client("dynamodb"), client("kinesis")
+        # These need no key.
+        assert s3.head_object(Bucket="keyed", Key="named")["ServerSideEncryption"] == "aws:kms"
+        s3.get_object(Bucket="keyed", Key="open/it")
+        db.describe_table(TableName="keyed")
+        db.get_item(TableName="managed", Key=ALICE)
+        return [error_of(call, **members)[0] for call, members in [
+            (s3.get_object, {"Bucket": "keyed", "Key": "named"}),
+            (s3.get_object, {"Bucket": "keyed", "Key": "parts"}),
+            (s3.put_object, {"Bucket": "keyed", "Key": "new"}),
+            (s3.copy_object, {"Bucket": "keyed", "Key": "copy", "CopySource": "keyed/named", "ServerSideEncryption": "AES256"}),
+            (db.get_item, {"TableName": "keyed", "Key": ALICE}),
+            (db.execute_statement, {"Statement": "SELECT * FROM keyed"}),
+            (kinesis.put_record, {"StreamName": "keyed", "PartitionKey": "k", "Data": b"x"}),
+            (kinesis.get_records, {"ShardIterator": iterator}),
+        ]]
+
+    services = allow(["s3:*", "dynamodb:*", "kinesis:*"])
+    assert codes(user(cluster, "keyless", services)) == ["AccessDenied"] * 4 + ["AccessDeniedException"] * 2 + ["KMSAccessDeniedException"] * 2
+    keyed = user(cluster, "keyed", services, allow("kms:*", key, StringLike={"kms:ViaService": "*.amazonaws.com"}))
+    assert codes(keyed) == [""] * 8
+    kms.disable_key(KeyId=key)
+    for client in (keyed, lambda service: cluster.client(service=service)):
+        assert codes(client) == ["KMS.DisabledException"] * 4 + ["ValidationException"] * 2 + ["KMSDisabledException"] * 2
 
 
 def test_no_expression_and_no_crash_of_the_storage_ends_the_cluster(cluster):
     table(cluster, "limits")
-    db, pid = cluster.client(service="dynamodb"), storage_pid(cluster)
+    db, pid = cluster.client(service="dynamodb"), cluster.storage_pid()
     scan = {"TableName": "limits", "ExpressionAttributeValues": {":v": ALICE["id"]}}
     for text in ("(" * 4000 + "id = :v", "NOT " * 1000 + "id = :v", "id=:v OR " * 400 + "id = :v", "a." * 2000 + "a = :v"):
         assert error(db.scan, FilterExpression=text, **scan) == "ValidationException"
         assert error(db.execute_statement, Statement="SELECT * FROM limits WHERE " + text) == "ValidationException"
     assert db.scan(FilterExpression="(" * 140 + "id = :v" + " OR id = :v)" * 140, **scan)["Count"] == 1
-    assert storage_pid(cluster) == pid
+    assert cluster.storage_pid() == pid
     os.kill(pid, signal.SIGKILL)
     assert until(lambda: db.get_item(TableName="limits", Key=ALICE), "the storage is back")["Item"]
-    pid = storage_pid(cluster)
+    pid = cluster.storage_pid()
     cluster.kill_everything()
     until(lambda: not alive(pid), "the storage exits with its parent")

@@ -75,6 +75,14 @@ impl Json {
         found.map_or(&Self::Null, |index| &members[index].1)
     }
 
+    pub(super) fn get_mut(&mut self, name: &str) -> Option<&mut Self> {
+        let Self::Object(members) = self else {
+            return None;
+        };
+        let member = members.iter_mut().find(|(known, _)| **known == *name);
+        member.map(|(_, value)| value)
+    }
+
     pub(super) fn has(&self, name: &str) -> bool {
         !matches!(self.get(name), Self::Null)
     }
@@ -103,10 +111,8 @@ impl Json {
 
     /// Replaces the value of an existing member.
     pub(super) fn replace(&mut self, name: &str, text: &str) {
-        if let Self::Object(members) = self
-            && let Some(member) = members.iter_mut().find(|(known, _)| **known == *name)
-        {
-            member.1 = Self::Text(text.into());
+        if let Some(value) = self.get_mut(name) {
+            *value = Self::Text(text.into());
         }
     }
 }

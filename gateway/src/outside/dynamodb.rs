@@ -23,6 +23,8 @@ const ATTRIBUTES_MAX: usize = 1_000;
 #[derive(Clone, Copy)]
 enum Kind {
     Account,
+    /// The streams of one table or of all. AWS's guide and SAM allow them as `table/NAME/stream/*`.
+    Streams,
     /// `TableName` is the name or the ARN of a table.
     Table,
     /// A table, or one of its indexes.
@@ -41,12 +43,13 @@ enum Kind {
 
 /// The operations that the gateway can authorize. Restores, imports, exports and replication use
 /// further resources with the operator's key, so only the account's root may call them.
-const OPERATIONS: [(Kind, &str); 13] = [
+const OPERATIONS: [(Kind, &str); 14] = [
     (
         Kind::Account,
         "DescribeEndpoints DescribeLimits ListBackups ListContributorInsights ListGlobalTables
-        ListStreams ListTables",
+        ListTables",
     ),
+    (Kind::Streams, "ListStreams"),
     (
         Kind::Table,
         "CreateBackup CreateTable DeleteTable DescribeContinuousBackups
@@ -178,12 +181,19 @@ pub(super) fn accesses<'a>(
 ) -> Result<Vec<Access<'a>>, ApiError> {
     let (operation, input) = (&*call.operation, &call.input);
     let action = format!("dynamodb:{operation}");
-    let part = |named: (&str, &str), kind: &str| match Target::parse(scope, "dynamodb", named)? {
+    let part = |member, arn: &str, kind| match Target::parse(scope, "dynamodb", member, arn)? {
         (target, found) if found == kind => Ok(target),
-        _ => Err(invalid(named.0)),
+        _ => Err(invalid(member)),
     };
     let targets = match find(&OPERATIONS, operation)? {
-        Kind::Account => return Ok(vec![Needed::new(action, "*").into()]),
+        Kind::Account => return Ok(vec![Needed::untagged(action, "*").into()]),
+        Kind::Streams => match input.optional("TableName")? {
+            Some(name) => vec![table(scope, name)?.part("stream", "*")],
+            None => {
+                let all = scope.arn("dynamodb", "table/*/stream/*");
+                return Ok(vec![Needed::untagged(action, all).into()]);
+            }
+        },
         Kind::Item => return Ok(vec![item(scope, call, operation, input)?]),
         Kind::Index => return Ok(vec![search(scope, call)?]),
         Kind::Batch => return batch(scope, call),
@@ -194,11 +204,11 @@ pub(super) fn accesses<'a>(
             return all.map(|one| statement(scope, call, one)).collect();
         }
         Kind::Table => vec![table(scope, input.required("TableName")?)?],
-        Kind::Part(member, kind) => vec![part((member, input.required(member)?), kind)?],
-        Kind::Iterator => vec![part(("ShardIterator", issued_for.unwrap_or("")), "stream")?],
+        Kind::Part(member, kind) => vec![part(member, input.required(member)?, kind)?],
+        Kind::Iterator => vec![part("ShardIterator", issued_for.unwrap_or(""), "stream")?],
         Kind::Tagged => {
-            let named = ("ResourceArn", input.required("ResourceArn")?);
-            let (target, kind) = Target::parse(scope, "dynamodb", named)?;
+            let arn = input.required("ResourceArn")?;
+            let (target, kind) = Target::parse(scope, "dynamodb", "ResourceArn", arn)?;
             // The embedded server uses the table's tags for every ARN below the table.
             match (&target.resource, kind) {
                 (Resource::Table(name), "stream") => vec![table(scope, name)?, target],
@@ -225,7 +235,7 @@ fn table(scope: Scope<'_>, text: &str) -> Result<Target, ApiError> {
     if !text.starts_with("arn:") {
         return Ok(Target::named(scope, "dynamodb", name("TableName", text)?));
     }
-    match Target::parse(scope, "dynamodb", ("TableName", text))? {
+    match Target::parse(scope, "dynamodb", "TableName", text)? {
         (table, "") => Ok(table),
         _ => Err(invalid("TableName")),
     }

@@ -13,7 +13,7 @@ use http::request::Parts;
 use http::{HeaderMap, Method, Request, Response};
 
 use super::document::{self, Json};
-use super::{Needed, dynamodb, encoded, kinesis, lookup, query_pairs, sqs, tokens};
+use super::{Needed, dynamodb, encoded, keys, kinesis, lookup, query_pairs, sqs, tokens};
 use crate::app::App;
 
 const TARGET: &str = "x-amz-target";
@@ -86,7 +86,9 @@ pub(crate) async fn send(
     let needed = call.needed(app, cx, issued_for).await;
     let needed = super::unless_owner(app, cx, needed)?;
     let stream = needed.first().map(|one| one.resource.clone());
+    let resource = needed.first().and_then(|one| one.tagged.clone());
     super::authorize(app, cx, needed).await?;
+    keys::validate(app, cx, &mut call, resource.as_ref()).await?;
     let (operation, encoding) = (call.operation.clone(), call.encoding);
     let request = by_size(size, move || call.request(&headers)).await?;
     let _change = lookup::is_change(&operation).then(|| lookup::Change(app));

@@ -17,7 +17,7 @@ fn needed(service: Service, operation: &str, input: &Value) -> Result<Vec<Needed
     let call = Call::new(service, operation, input);
     let table = Description {
         partition_keys: [(None, "id".into()), (Some("i".into()), "owner".into())].into(),
-        tags: None,
+        ..Description::default()
     };
     match service {
         Service::Kinesis => kinesis::needed(scope, &call, None),

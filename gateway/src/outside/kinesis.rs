@@ -59,7 +59,7 @@ pub(super) fn needed(
         format!("kinesis:{operation}"),
     );
     match kind {
-        Kind::Account => return Ok(vec![Needed::new(action, "*")]),
+        Kind::Account => return Ok(vec![Needed::untagged(action, "*")]),
         Kind::Iterator if issued_for.is_none() => return Err(invalid("ShardIterator")),
         _ => {}
     }
@@ -70,7 +70,7 @@ pub(super) fn needed(
         arns.push((member, input.optional(member)?));
     }
     for (member, arn) in arns {
-        let target = arn.map(|arn| Target::parse(scope, "kinesis", (member, arn)));
+        let target = arn.map(|arn| Target::parse(scope, "kinesis", member, arn));
         targets.extend(target.transpose()?);
     }
     if let Some(stream) = input.optional("StreamName")? {

@@ -1,4 +1,4 @@
-//! The tags and key schemas that condition keys need. The gateway reads them from the server with
+//! The tags, key schemas and KMS keys that authorization needs. The gateway reads them from the server with
 //! the operator's key, and caches them for a second. A change through this gateway clears the cache.
 
 use std::collections::BTreeMap;
@@ -8,14 +8,17 @@ use bytes::Bytes;
 use hearth_aws_client::{Body, Service};
 use hearth_aws_protocol::ApiError;
 use hearth_aws_protocol::sigv4::{CONTENT_SHA256, digest};
-use http::{HeaderMap, Request, StatusCode};
+use http::{HeaderMap, Method, Request, StatusCode};
 use http_body_util::{BodyExt as _, Limited};
 use serde_json::{Value, json};
+use tokio::sync::OnceCell;
 
 use super::Tags;
 use super::document::Json;
 use super::json::Call;
+use super::keys::is_embedded;
 use super::resource::Resource;
+use super::s3::Object;
 use super::xml::Element;
 use crate::app::App;
 
@@ -33,6 +36,10 @@ pub(super) struct Description {
     pub(super) tags: Option<Tags>,
     /// The partition key of a table, and those of its indexes by their names.
     pub(super) partition_keys: BTreeMap<Option<String>, String>,
+    /// The KMS key of a table or a stream, or the default key of a bucket, as the server names it.
+    pub(super) key: Option<String>,
+    /// The ARN of that key, if it is a customer managed one.
+    pub(super) key_arn: OnceCell<Option<String>>,
 }
 
 impl Description {
@@ -64,7 +71,9 @@ fn cache(app: &App) -> MutexGuard<'_, Cache> {
 pub(super) fn is_change(operation: &str) -> bool {
     let verbs = ["AddTags", "Create", "RemoveTags", "Tag", "Untag"];
     let others = ["DeleteQueue", "DeleteStream", "DeleteTable", "UpdateTable"];
-    verbs.iter().any(|verb| operation.starts_with(verb)) || others.contains(&operation)
+    verbs.iter().any(|verb| operation.starts_with(verb))
+        || others.contains(&operation)
+        || operation.ends_with("StreamEncryption")
 }
 
 /// A request that can change descriptions. Dropping it clears the cache.
@@ -91,10 +100,16 @@ pub(super) async fn describe(app: &App, resource: &Resource) -> Result<Arc<Descr
     let mut description = Description::default();
     description.tags = match resource {
         Resource::Bucket(name) => s3_tags(app, &format!("/{name}?tagging")).await?,
-        Resource::Table(name) => table(app, name, &mut description.partition_keys).await?,
+        Resource::Table(name) => table(app, name, &mut description).await?,
         Resource::Stream(name) => stream_tags(app, name).await?,
         Resource::Queue(name) => queue_tags(app, name).await?,
     };
+    match resource {
+        _ if !is_embedded(app, resource.service()) => {}
+        Resource::Bucket(name) => description.key = bucket_key(app, name).await?,
+        Resource::Stream(name) => description.key = stream_key(app, name).await?,
+        Resource::Table(_) | Resource::Queue(_) => {}
+    }
     let (description, mut cache) = (Arc::new(description), cache(app));
     if cache.entries.len() >= ENTRIES_MAX {
         cache.entries.clear();
@@ -123,12 +138,44 @@ async fn fetch(
     }
 }
 
+fn s3_request(method: Method, path: &str) -> Result<Request<Body>, ApiError> {
+    let request = Request::builder().method(method).uri(path);
+    let request = request.header(CONTENT_SHA256, hex::encode(digest(b"")));
+    let request = request.body(Body::from(Bytes::new()));
+    request.map_err(|error| ApiError::validation(error.to_string()))
+}
+
+/// Returns the headers of an object.
+pub(super) async fn s3_head(app: &App, object: &Object) -> Result<HeaderMap, ApiError> {
+    let request = s3_request(Method::HEAD, &format!("/{}", object.path(None)))?;
+    let (head, _) = super::forward(app, Service::S3, request)
+        .await?
+        .into_parts();
+    if head.status.is_server_error() {
+        return Err(ApiError::service_unavailable("The object cannot be read."));
+    }
+    Ok(head.headers)
+}
+
+async fn bucket_key(app: &App, name: &str) -> Result<Option<String>, ApiError> {
+    let document = s3_document(app, &format!("/{name}?encryption")).await?;
+    let rules = document.iter().flat_map(|document| &document.children);
+    let mut defaults = rules.flat_map(|rule| &rule.children);
+    let key = defaults.find_map(|one| one.member("KMSMasterKeyID").ok()?);
+    Ok(key.filter(|key| !key.is_empty()).map(str::to_owned))
+}
+
+async fn stream_key(app: &App, name: &str) -> Result<Option<String>, ApiError> {
+    let input = json!({ "StreamName": name });
+    let output = call(app, Service::Kinesis, "DescribeStreamSummary", &input).await?;
+    let key = &output.unwrap_or_default()["StreamDescriptionSummary"]["KeyId"];
+    Ok(key.as_str().map(str::to_owned))
+}
+
 /// Returns a subresource of a bucket or an object. It is empty if it does not exist, and `None` if
 /// the server does not tell it.
 pub(super) async fn s3_document(app: &App, path: &str) -> Result<Option<Element>, ApiError> {
-    let request = Request::get(path).header(CONTENT_SHA256, hex::encode(digest(b"")));
-    let request = request.body(Body::from(Bytes::new()));
-    let request = request.map_err(|error| ApiError::validation(error.to_string()))?;
+    let request = s3_request(Method::GET, path)?;
     Ok(match fetch(app, Service::S3, request).await? {
         (StatusCode::OK, body) => Element::parse(&body).ok(),
         // The second status is that of a delete marker.
@@ -195,18 +242,20 @@ async fn listed_tags(
     Ok(None)
 }
 
-/// Reads the partition keys of a table, and returns its tags.
+/// Reads the partition keys and the KMS key of a table, and returns its tags.
 async fn table(
     app: &App,
     name: &str,
-    keys: &mut BTreeMap<Option<String>, String>,
+    description: &mut Description,
 ) -> Result<Option<Tags>, ApiError> {
     let input = json!({ "TableName": name });
     let output = match call(app, Service::DynamoDb, "DescribeTable", &input).await? {
         Some(output) if !output.is_null() => output,
         other => return Ok(other.map(|_| Tags::new())),
     };
-    let table = &output["Table"];
+    let (table, keys) = (&output["Table"], &mut description.partition_keys);
+    let key = table["SSEDescription"]["KMSMasterKeyArn"].as_str();
+    description.key = key.map(str::to_owned);
     let indexes = ["GlobalSecondaryIndexes", "LocalSecondaryIndexes"];
     let indexes = indexes.iter().flat_map(|kind| elements(&table[kind]));
     for one in indexes.chain([table]) {

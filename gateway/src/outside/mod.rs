@@ -9,11 +9,13 @@
 //! - `tokens` binds shard iterators to their streams.
 //! - `lookup` reads tags and key schemas for condition keys.
 //! - `public_access` enforces the settings of buckets against public policies.
+//! - `keys` enforces KMS keys, and `work` limits the work of policies.
 
 mod document;
 mod dynamodb;
 mod expression;
 pub(crate) mod json;
+pub(crate) mod keys;
 mod kinesis;
 pub(crate) mod lookup;
 mod partiql;
@@ -24,22 +26,25 @@ mod s3_access;
 mod s3_actions;
 mod sqs;
 mod tokens;
+mod work;
 pub(crate) mod xml;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use hearth_aws_client::{Body, Service};
 use hearth_aws_protocol::{ApiError, codes, sigv4};
 use hearth_core::ids::AccountId;
 use hearth_core::policy::{KNOWN, Policy};
-use hearth_kit::{Context, Question};
+use hearth_kit::{Context, Question, authority};
 use http::request::Parts;
 use http::{Request, Response};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 
 use self::document::{Json, invalid};
 use self::resource::{Resource, Target};
+use self::work::PolicyCosts;
+pub(crate) use self::work::PolicyWork;
 use crate::app::App;
 
 /// The condition keys that are the same for all requests. The operator's proxy decides on TLS, as for
@@ -66,6 +71,20 @@ const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
 
 /// Tags, as keys and values.
 pub(crate) type Tags = Vec<(String, String)>;
+
+/// The names of the condition keys for the tags in a request.
+#[derive(Clone, Copy)]
+struct TagKeys {
+    /// The start of the key for each tag.
+    family: &'static str,
+    /// The key that lists the keys of the tags.
+    keys: &'static str,
+}
+
+const REQUEST_TAGS: TagKeys = TagKeys {
+    family: "aws:requesttag/",
+    keys: "aws:tagkeys",
+};
 
 /// The services outside, by their names in credential scopes.
 pub(crate) const SERVICES: [(&str, Service); 4] = [
@@ -139,11 +158,18 @@ impl Needed {
         }
     }
 
+    /// Returns the permission for an action whose resource has no tags, such as a list.
+    fn untagged(action: impl Into<String>, resource: impl Into<String>) -> Self {
+        let mut needed = Self::new(action, resource);
+        needed.set_tags("aws:resourcetag/", &Tags::new());
+        needed
+    }
+
     /// Returns the permission of a function or a pipe for its source or destination.
     pub(crate) fn of_role(cx: &Context, action: &str, arn: &str) -> Result<Self, ApiError> {
         match action.split(':').next().unwrap_or_default() {
             "s3" => s3_access::of_new_object(arn),
-            service => Ok(Target::parse(cx.scope(), service, ("ARN", arn))?
+            service => Ok(Target::parse(cx.scope(), service, "ARN", arn)?
                 .0
                 .needed(action)),
         }
@@ -166,14 +192,14 @@ impl Needed {
         }
     }
 
-    /// Sets the tags of a request. `keys` is the condition key with their keys.
-    fn set_new_tags(&mut self, (family, keys): (&str, &str), tags: &Tags) -> Result<(), ApiError> {
+    /// Sets the tags of a request.
+    fn set_new_tags(&mut self, names: TagKeys, tags: &Tags) -> Result<(), ApiError> {
         let is_long = |(key, value): &(String, String)| key.len().max(value.len()) > TAG_MAX_BYTES;
         if tags.len() > TAGS_MAX || tags.iter().any(is_long) {
             return Err(invalid("Tags"));
         }
-        self.set_tags(family, tags);
-        self.set(keys, tags.iter().map(|(key, _)| key));
+        self.set_tags(names.family, tags);
+        self.set(names.keys, tags.iter().map(|(key, _)| key));
         Ok(())
     }
 
@@ -211,7 +237,7 @@ impl Needed {
                 }
                 _ => return Err(invalid(member)),
             }
-            self.set_new_tags(("aws:requesttag/", "aws:tagkeys"), &tags)?;
+            self.set_new_tags(REQUEST_TAGS, &tags)?;
         }
         Ok(self)
     }
@@ -257,13 +283,25 @@ pub(crate) fn unless_owner(
     }
 }
 
-/// Checks that the caller has all permissions for a request, with the tags of its resources.
+/// Checks that the caller has all permissions for a request, with the tags and the KMS keys of its
+/// resources.
 pub(crate) async fn authorize(
     app: &App,
     cx: &Context,
     needed: Vec<Needed>,
 ) -> Result<(), ApiError> {
+    authorize_part(app, cx, needed, &mut PolicyWork::default()).await
+}
+
+/// Does the same for a part of a request. All parts share `work`.
+pub(crate) async fn authorize_part(
+    app: &App,
+    cx: &Context,
+    needed: Vec<Needed>,
+    work: &mut PolicyWork,
+) -> Result<(), ApiError> {
     let (owner, services) = (app.auth.root(), &app.lambda.events.services);
+    let mut with_keys = BTreeMap::new();
     for mut one in needed {
         let is_reachable = |resource: &&Resource| {
             let is_shared = matches!(resource, Resource::Bucket(_));
@@ -278,13 +316,21 @@ pub(crate) async fn authorize(
                 one.set_tags("s3:buckettag/", tags);
             }
         }
+        let policy = one.policy(owner, cx).await?;
+        let policy = policy.as_deref();
         if cx.account() != owner
             && let Some(Resource::Bucket(bucket)) = &one.tagged
-            && let Some(policy) = one.policy(owner, cx).await?
+            && let Some(policy) = policy
         {
-            public_access::check(app, bucket, &policy, public_access::RESTRICT_BUCKET).await?;
+            public_access::check(app, bucket, policy, public_access::RESTRICT_BUCKET).await?;
         }
-        let mut checked = check(owner, cx, &one).await;
+        work.charge(&one, || {
+            let mut costs = PolicyCosts::default();
+            authority::visit_policies(&app.iam.directory, &cx.caller, |own| costs.add(own));
+            policy.into_iter().for_each(|policy| costs.add(policy));
+            costs
+        })?;
+        let mut checked = check(owner, cx, &one, policy);
         // A request that is allowed while a key is unknown is allowed with any value of it. So only
         // a denial costs the request for an object's tags.
         if checked.is_err()
@@ -292,9 +338,15 @@ pub(crate) async fn authorize(
             && let Some(tags) = lookup::s3_tags(app, path).await?
         {
             one.set_tags("s3:existingobjecttag/", &tags);
-            checked = check(owner, cx, &one).await;
+            checked = check(owner, cx, &one, policy);
         }
         checked?;
+        if let Some((resource, key_use)) = keys::data_access(&one) {
+            with_keys.insert(resource.clone(), key_use);
+        }
+    }
+    for (resource, key_use) in with_keys {
+        Box::pin(keys::check(app, cx, &resource, key_use)).await?;
     }
     Ok(())
 }
@@ -302,15 +354,19 @@ pub(crate) async fn authorize(
 /// Evaluates the policies for one permission. The server outside knows one key, so it keeps the
 /// resources of one account: that of the operator's credentials. Other accounts reach the buckets
 /// whose policies allow it.
-async fn check(owner: &AccountId, cx: &Context, needed: &Needed) -> Result<(), ApiError> {
+fn check(
+    owner: &AccountId,
+    cx: &Context,
+    needed: &Needed,
+    policy: Option<&Policy>,
+) -> Result<(), ApiError> {
     let is_own = cx.account() == owner;
-    let policy = needed.policy(owner, cx).await?;
     let context = needed.context.iter();
     let context = context.map(|(key, value)| (&**key, &**value));
     let context: Vec<_> = context.chain(CONSTANT_KEYS).collect();
     for resource in std::iter::once(&needed.resource).chain(&needed.alias) {
         let question = Question {
-            policy: policy.as_deref(),
+            policy,
             is_own,
             context: &context,
             ..Question::new(&needed.action, resource)
@@ -350,7 +406,7 @@ mod tests {
         let memory = Memory::new(0);
         for (service, _) in SERVICES {
             let action = format!("{service}:Operation");
-            let ask = |cx: Context| run(check(&owner, &cx, &Needed::new(&action, "*")));
+            let ask = |cx: Context| check(&owner, &cx, &Needed::new(&action, "*"), None);
             assert!(ask(memory.context(&owner)).is_ok(), "{service}");
             let refused = ask(memory.context(&other)).unwrap_err();
             assert!(
@@ -389,7 +445,9 @@ mod tests {
         ] {
             let (parts, ()) = Request::get(path).body(()).unwrap().into_parts();
             let needed = s3::Address::of(&parts, "", &[]).unwrap().needed(&parts);
-            let checked = run(check(&owner, &other, &needed.unwrap()[0]));
+            let needed = &needed.unwrap()[0];
+            let policy = run(needed.policy(&owner, &other)).unwrap();
+            let checked = check(&owner, &other, needed, policy.as_deref());
             assert_eq!(checked.is_ok(), is_allowed, "{path}");
         }
     }

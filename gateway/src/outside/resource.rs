@@ -2,6 +2,7 @@
 
 use hearth_aws_client::Service;
 use hearth_aws_protocol::ApiError;
+use hearth_core::Arn;
 use hearth_kit::Scope;
 
 use super::Needed;
@@ -65,13 +66,11 @@ impl Target {
     pub(super) fn parse<'a>(
         scope: Scope<'_>,
         service: &str,
-        (member, arn): (&str, &'a str),
+        member: &str,
+        arn: &'a str,
     ) -> Result<(Self, &'a str), ApiError> {
-        let fields: Vec<&str> = arn.splitn(6, ':').collect();
-        let path = match fields[..] {
-            ["arn", _, of, _, _, path] if of == service && arn.len() <= 1_024 => path,
-            _ => return Err(invalid(member)),
-        };
+        let parsed = Arn::parse(arn).filter(|one| one.service == service && arn.len() <= 1_024);
+        let path = parsed.ok_or_else(|| invalid(member))?.resource;
         let segments: Vec<&str> = path.split('/').collect();
         let (whole, kind, id) = match (service, &segments[..]) {
             ("dynamodb", ["table", whole]) | ("kinesis", ["stream", whole]) | ("sqs", [whole]) => {

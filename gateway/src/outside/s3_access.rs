@@ -2,6 +2,7 @@
 //! <https://docs.aws.amazon.com/service-authorization/latest/reference/list_amazons3.html>
 
 use hearth_aws_protocol::ApiError;
+use hearth_core::Arn;
 use http::request::Parts;
 use http::{HeaderMap, Method};
 
@@ -9,7 +10,7 @@ use super::resource::Resource;
 use super::s3::{self, Address, Object};
 use super::s3_actions::{OF_BUCKETS, OF_HEADERS, OF_OBJECTS, OF_POSTS, actions};
 use super::xml::{Element, malformed};
-use super::{Needed, Tags, query_pairs};
+use super::{Needed, REQUEST_TAGS, TagKeys, Tags, query_pairs};
 
 /// The SHA-256 of an empty body.
 const EMPTY_SHA256: &str = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
@@ -33,7 +34,10 @@ const LOCK_KEYS: [&str; 3] = [
     "object-lock-mode",
     "object-lock-retain-until-date",
 ];
-const OBJECT_TAGS: (&str, &str) = ("s3:requestobjecttag/", "s3:requestobjecttagkeys");
+const OBJECT_TAGS: TagKeys = TagKeys {
+    family: "s3:requestobjecttag/",
+    keys: "s3:requestobjecttagkeys",
+};
 
 /// A request whose body decides about its permissions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,7 +50,7 @@ pub(crate) enum Document {
 
 /// Returns the permission to write an object without any options.
 pub(super) fn of_new_object(arn: &str) -> Result<Needed, ApiError> {
-    let path = arn.split_once(":::").map_or("", |(_, path)| path);
+    let path = Arn::parts(arn).resource;
     let (bucket, key) = path.split_once('/').unwrap_or((path, ""));
     s3::validate(bucket, key)?;
     let object = Object {
@@ -68,7 +72,7 @@ fn is_true(headers: &HeaderMap, name: &str) -> bool {
 }
 
 /// Returns a permission in a bucket, with the condition keys of headers.
-fn in_bucket(action: &str, (bucket, path): (&str, &str), headers: &HeaderMap) -> Needed {
+fn in_bucket(action: &str, bucket: &str, path: &str, headers: &HeaderMap) -> Needed {
     let mut needed = Needed {
         tagged: Some(Resource::Bucket(bucket.to_owned())),
         ..Needed::new(action, format!("arn:aws:s3:::{bucket}{path}"))
@@ -111,7 +115,7 @@ fn add_upload_keys(needed: &mut Needed, headers: &HeaderMap) -> Result<(), ApiEr
 
 impl Object {
     fn needed(&self, action: &str, headers: &HeaderMap) -> Needed {
-        let mut needed = in_bucket(action, (&self.bucket, &format!("/{}", self.key)), headers);
+        let mut needed = in_bucket(action, &self.bucket, &format!("/{}", self.key), headers);
         needed.set("s3:versionid", self.version.as_deref());
         // "PUT Object and DELETE Object" have no `s3:ExistingObjectTag`.
         if action.starts_with("s3:Get") || action.ends_with("Tagging") || action.ends_with("Acl") {
@@ -132,6 +136,24 @@ impl Address {
         self.parameter(name).is_some()
     }
 
+    pub(super) fn object(&self) -> Object {
+        Object {
+            bucket: self.bucket.clone(),
+            key: self.key.clone(),
+            version: self.parameter("versionId").map(str::to_owned),
+        }
+    }
+
+    /// Whether a write to an object may be an upload, a copy or the start of a multipart upload.
+    pub(super) fn creates_object(&self, method: &Method) -> bool {
+        let is_part = self.has("uploadId") && self.has("partNumber");
+        let settings = ["acl", "legal-hold", "retention", "tagging"];
+        match *method {
+            Method::POST => self.has("uploads"),
+            _ => !is_part && !settings.iter().any(|name| self.has(name)),
+        }
+    }
+
     /// Returns the kind of the request's body, if the permissions depend on it.
     pub(crate) fn document(&self, method: &Method) -> Option<Document> {
         match *method {
@@ -146,7 +168,7 @@ impl Address {
     pub(crate) fn needed(&self, parts: &Parts) -> Result<Vec<Needed>, ApiError> {
         self.validate_operation(&parts.method)?;
         if self.bucket.is_empty() {
-            Ok(vec![Needed::new("s3:ListAllMyBuckets", "*")])
+            Ok(vec![Needed::untagged("s3:ListAllMyBuckets", "*")])
         } else if self.key.is_empty() {
             self.needed_for_bucket(parts)
         } else {
@@ -158,14 +180,20 @@ impl Address {
     pub(crate) fn validate_operation(&self, method: &Method) -> Result<(), ApiError> {
         let is_read = matches!(*method, Method::GET | Method::HEAD);
         let is_write = matches!(*method, Method::DELETE | Method::POST | Method::PUT);
-        let subresources = OF_BUCKETS.iter().chain(&OF_OBJECTS).chain(&OF_POSTS);
+        // Objects and buckets have different subresources with the same name, such as `encryption`.
+        let subresources: [&[_]; 2] = if self.key.is_empty() {
+            [&OF_BUCKETS, &[]]
+        } else {
+            [&OF_OBJECTS, &OF_POSTS]
+        };
+        let subresources = subresources.into_iter().flatten();
         let known = subresources.map(|one| one.0).chain(PARAMETERS.split(' '));
         let is_known = |(name, _): &(String, _)| {
             let is_extension = name.starts_with("x-") || name.starts_with("X-");
             is_extension || known.clone().any(|known| known == name)
         };
         // Browsers add their own parameters to the URLs of objects.
-        let is_download = is_read && !self.key.is_empty();
+        let is_download = is_read && !self.key.is_empty() && !self.has("annotation");
         let is_valid = is_read || (is_write && !self.bucket.is_empty());
         if is_valid && (is_download || self.parameters.iter().all(is_known)) {
             return Ok(());
@@ -205,7 +233,7 @@ impl Address {
             None => header(headers, "x-amz-content-sha256").as_deref() == Some(EMPTY_SHA256),
         };
         let all = actions.iter().map(|action| {
-            let mut needed = in_bucket(action, (&self.bucket, ""), headers);
+            let mut needed = in_bucket(action, &self.bucket, "", headers);
             if is_empty && action == "s3:CreateBucket" {
                 needed.set_tags("aws:requesttag/", &Vec::new());
                 needed.set("aws:tagkeys", None::<&str>);
@@ -220,11 +248,7 @@ impl Address {
 
     fn needed_for_object(&self, parts: &Parts) -> Result<Vec<Needed>, ApiError> {
         let headers = &parts.headers;
-        let object = Object {
-            bucket: self.bucket.clone(),
-            key: self.key.clone(),
-            version: self.parameter("versionId").map(str::to_owned),
-        };
+        let object = self.object();
         let known: &[_] = match parts.method {
             Method::POST => &OF_POSTS,
             _ => &OF_OBJECTS,
@@ -269,7 +293,7 @@ impl Address {
     ) -> Result<Vec<Needed>, ApiError> {
         let (mut all, tags) = (self.needed(parts)?, document.tags()?);
         let keys = match self.key.is_empty() {
-            true => ("aws:requesttag/", "aws:tagkeys"),
+            true => REQUEST_TAGS,
             false => OBJECT_TAGS,
         };
         // With a second subresource, the server may not read the document as tags.

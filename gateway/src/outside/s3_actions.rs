@@ -119,7 +119,7 @@ pub(super) const OF_BUCKETS: [Subresource; 24] = [
     ),
 ];
 
-pub(super) const OF_OBJECTS: [Subresource; 7] = [
+pub(super) const OF_OBJECTS: [Subresource; 8] = [
     ("acl", "GetObjectAcl", "PutObjectAcl", ""),
     ("attributes", "GetObjectAttributes", "", ""),
     ("legal-hold", "GetObjectLegalHold", "PutObjectLegalHold", ""),
@@ -130,6 +130,7 @@ pub(super) const OF_OBJECTS: [Subresource; 7] = [
         "PutObjectTagging",
         "DeleteObjectTagging",
     ),
+    ("torrent", "GetObjectTorrent", "", ""),
     (
         "uploadId",
         "ListMultipartUploadParts",

@@ -251,6 +251,8 @@ fn unknown_operations_are_rejected() {
         ("GET", "/b?session"),
         ("DELETE", "/b?metadataTable"),
         ("PUT", "/b/k?renameObject"),
+        ("PUT", "/b/k?encryption"),
+        ("GET", "/b/k?annotation"),
         ("PUT", "/"),
         ("PATCH", "/b/k"),
     ] {

@@ -30,7 +30,7 @@ pub(super) fn needed(scope: Scope<'_>, call: &Call) -> Result<Vec<Needed>, ApiEr
     // A batch needs the permission of its entries.
     let action = format!("sqs:{}", operation.trim_end_matches("Batch"));
     if member.is_empty() {
-        return Ok(vec![Needed::new(action, "*")]);
+        return Ok(vec![Needed::untagged(action, "*")]);
     }
     let mut others = ["QueueName", "QueueUrl"].into_iter();
     if let Some(other) = others.find(|other| *other != member && input.has(other)) {
@@ -40,7 +40,7 @@ pub(super) fn needed(scope: Scope<'_>, call: &Call) -> Result<Vec<Needed>, ApiEr
     let queue = match member {
         "QueueName" => Target::named(scope, "sqs", name(member, value)?),
         "QueueUrl" => Target::named(scope, "sqs", queue_in(value)?),
-        _ => Target::parse(scope, "sqs", (member, value))?.0,
+        _ => Target::parse(scope, "sqs", member, value)?.0,
     };
     let mut all = vec![queue.needed(action).with_request_tags(call)?];
     let is_tag = |name: &str| name == "tags" || name.starts_with("Tag");
@@ -49,8 +49,8 @@ pub(super) fn needed(scope: Scope<'_>, call: &Call) -> Result<Vec<Needed>, ApiEr
     }
     if operation == "StartMessageMoveTask" {
         // Without a destination, messages return to queues that the request does not name.
-        let destination = ("DestinationArn", input.required("DestinationArn")?);
-        let (destination, _) = Target::parse(scope, "sqs", destination)?;
+        let destination = input.required("DestinationArn")?;
+        let (destination, _) = Target::parse(scope, "sqs", "DestinationArn", destination)?;
         all.push(destination.needed("sqs:SendMessage"));
         all.extend(["sqs:ReceiveMessage", "sqs:DeleteMessage"].map(|action| queue.needed(action)));
     }

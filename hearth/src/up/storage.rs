@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use hearth_aws_client::EndpointOptions;
+use hearth_gateway::EMBEDDED_ACCESS_KEY_ID;
 use hearth_node::config::Secret;
 use hearth_node::telemetry::{self, TelemetryOptions};
 use hearth_node::{Seams, blocking};
@@ -31,7 +32,6 @@ use crate::role;
 
 /// The length of the key that gateways sign with.
 const SECRET_BYTES: usize = 32;
-const ACCESS_KEY_ID: &str = "hearth-up";
 /// The longest time for opening the databases.
 const START_TIMEOUT: Duration = Duration::from_secs(300);
 /// The time for the last requests after SIGINT.
@@ -115,7 +115,7 @@ pub(super) async fn start(
             dir: args.data_dir.join(name),
             region: cluster.region.clone(),
             account: cluster.account_id.clone(),
-            access_key_id: ACCESS_KEY_ID.to_owned(),
+            access_key_id: EMBEDDED_ACCESS_KEY_ID.to_owned(),
             secret_access_key: secret.clone(),
             sealing_keys: sealing_keys.clone(),
         };
@@ -140,7 +140,7 @@ pub(super) async fn start(
         info!(%addr, "the server of {name} started; it is for this machine alone");
         *endpoint = EndpointOptions {
             url: format!("http://{addr}"),
-            access_key_id: ACCESS_KEY_ID.to_owned(),
+            access_key_id: EMBEDDED_ACCESS_KEY_ID.to_owned(),
             secret_access_key: secret.clone(),
             ..EndpointOptions::default()
         };

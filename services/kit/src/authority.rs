@@ -99,6 +99,15 @@ pub fn check(
     })
 }
 
+/// Calls `visit` with each of the caller's policies that [`check`] evaluates.
+pub fn visit_policies(directory: &Directory, caller: &Caller, mut visit: impl FnMut(&Policy)) {
+    if let Some(rights) = Rights::of(directory, caller) {
+        for (_, policy) in rights.named_policies(None) {
+            visit(policy);
+        }
+    }
+}
+
 /// Returns the end of a denial's message: the statement that denies the request, or the one that does not
 /// allow it because of an unknown key.
 fn explain(policies: &[(&str, &Policy)], effect: Effect, request: &Request<'_>) -> Option<String> {

@@ -137,6 +137,43 @@ impl Address {
     }
 }
 
+/// The status of the key that a resource of another service names.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum KeyStatus {
+    /// The cluster has no such key, and has not deleted one.
+    Unknown,
+    /// The alias is that of an AWS managed key, which the whole account can use.
+    Managed,
+    /// A key of the cluster, with its ARN.
+    Customer {
+        /// The key's ARN.
+        arn: String,
+        /// Whether the key is enabled.
+        is_enabled: bool,
+    },
+}
+
+/// Looks up a key by its id, alias or ARN. This needs no permission and grants none.
+///
+/// # Errors
+/// The documents cannot be read.
+pub async fn key_status(cx: &Context, name: &str) -> Result<KeyStatus, Error> {
+    if name.starts_with("alias/aws/") || name.contains(":alias/aws/") {
+        return Ok(KeyStatus::Managed);
+    }
+    let address = match Address::of(cx, name).await {
+        Err(error) if error.code() == codes::NOT_FOUND => return Ok(KeyStatus::Unknown),
+        address => address?,
+    };
+    let found = address.home.get::<Key>(&address.id).await?;
+    Ok(
+        found.map_or(KeyStatus::Unknown, |found| KeyStatus::Customer {
+            arn: address.arn(),
+            is_enabled: found.value.state(cx.platform.unix_ms()) == State::Enabled,
+        }),
+    )
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -34,6 +34,7 @@ use std::sync::LazyLock;
 use hearth_aws_protocol::model::Model;
 use hearth_kit::{Error, Service};
 
+pub use crate::address::{KeyStatus, key_status};
 use crate::model::codes;
 
 /// The API as AWS's model describes it.

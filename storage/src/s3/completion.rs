@@ -267,7 +267,10 @@ pub(super) async fn complete(
     let (draft, whole) = joined.await.map_err(S3Error::internal_error)??;
     entry.sum = entry.sum.or(whole);
     let sum = entry.sum.as_ref().map(Checksum::from).unwrap_or_default();
-    let (shown, etag) = (Shown::new(entry.customer.as_ref()), entry.etag.clone());
+    let (shown, etag) = (
+        Shown::new(entry.customer.as_ref(), &entry.attributes),
+        entry.etag.clone(),
+    );
     let completed = store.run(move |store, tx, changes| {
         let (bucket, key, id) = &upload;
         let object = (draft, &entry, parts.as_slice());
@@ -288,6 +291,7 @@ pub(super) async fn complete(
         checksum_sha256: sum.checksum_sha256,
         checksum_type: sum.checksum_type,
         server_side_encryption: shown.by_cluster,
+        ssekms_key_id: shown.kms_key,
         ..CompleteMultipartUploadOutput::default()
     })
 }

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use super::encryption::FileSecret;
 use super::error::{self, StoreError};
+use super::versions::Attributes;
 
 const AES256: &str = ServerSideEncryption::AES256;
 const KEY_BYTES: usize = 32;
@@ -157,20 +158,29 @@ pub(super) fn secret_of_part(
 #[derive(Debug, Default)]
 pub(super) struct Shown {
     pub(super) by_cluster: Option<ServerSideEncryption>,
+    pub(super) kms_key: Option<String>,
     pub(super) algorithm: Option<String>,
     pub(super) md5: Option<String>,
 }
 
 impl Shown {
     /// Describes a new object.
-    pub(super) fn new(customer: Option<&Customer>) -> Self {
+    pub(super) fn new(customer: Option<&Customer>, attributes: &Attributes) -> Self {
         match customer {
+            None if attributes.kms_key.is_some() => Self {
+                by_cluster: Some(ServerSideEncryption::from_static(
+                    ServerSideEncryption::AWS_KMS,
+                )),
+                kms_key: attributes.kms_key.clone(),
+                ..Self::default()
+            },
             None => Self {
                 by_cluster: Some(ServerSideEncryption::from_static(AES256)),
                 ..Self::default()
             },
             Some(customer) => Self {
                 by_cluster: None,
+                kms_key: None,
                 algorithm: Some(AES256.to_owned()),
                 md5: Some(customer.md5.clone()),
             },

@@ -40,6 +40,7 @@ macro_rules! attributes {
                 .collect(),
             tags: $crate::s3::tags::of_header(&tags)?,
             acl: $crate::s3::acls::canned(input.acl.as_ref().map(|acl| acl.as_str()))?,
+            kms_key: input.ssekms_key_id.take(),
         };
         attributes.check()?;
         attributes
@@ -135,7 +136,7 @@ pub(super) async fn put(
         .run(move |_, tx, _| buckets::check(tx, &bucket))
         .await?;
     let (secret, customer) = customers::new_secret(key.as_ref(), &store.seams.random)?;
-    let shown = Shown::new(customer.as_ref());
+    let shown = Shown::new(customer.as_ref(), &attributes);
     let body = input.body.take().unwrap_or_else(empty);
     let written = store.files.write(body, declared!(input), secret.as_ref());
     let written = written.await?;
@@ -161,6 +162,7 @@ pub(super) async fn put(
         checksum_sha256: sum.checksum_sha256,
         checksum_type: sum.checksum_type,
         server_side_encryption: shown.by_cluster,
+        ssekms_key_id: shown.kms_key,
         sse_customer_algorithm: shown.algorithm,
         sse_customer_key_md5: shown.md5,
         ..PutObjectOutput::default()
@@ -237,6 +239,7 @@ fn copied_attributes(source: Attributes, own: Attributes, input: &CopyObjectInpu
         storage_class: own.storage_class.clone(),
         website_redirect_location: own.website_redirect_location.clone(),
         acl: own.acl.clone(),
+        kms_key: own.kms_key.clone(),
         tags,
         ..if replaces { own } else { source }
     }
@@ -288,7 +291,7 @@ pub(super) async fn copy(
         ..Declared::default()
     };
     let (secret, customer) = customers::new_secret(key.as_ref(), &store.seams.random)?;
-    let shown = Shown::new(customer.as_ref());
+    let shown = Shown::new(customer.as_ref(), &attributes);
     let written = store
         .files
         .write(found.content(), declared, secret.as_ref());
@@ -319,6 +322,7 @@ pub(super) async fn copy(
         version_id,
         expiration,
         server_side_encryption: shown.by_cluster,
+        ssekms_key_id: shown.kms_key,
         sse_customer_algorithm: shown.algorithm,
         sse_customer_key_md5: shown.md5,
         ..CopyObjectOutput::default()

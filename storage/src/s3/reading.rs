@@ -173,8 +173,9 @@ impl Found {
     /// Returns the encryption of the object. Files of earlier releases have none.
     fn shown(&self) -> Shown {
         let file = self.version.file.as_deref().unwrap_or_default();
+        let entry = &self.version.entry;
         match encryption::is_sealed(file) {
-            true => Shown::new(self.version.entry.customer.as_ref()),
+            true => Shown::new(entry.customer.as_ref(), &entry.attributes),
             false => Shown::default(),
         }
     }
@@ -237,6 +238,7 @@ macro_rules! described {
             parts_count: found.parts_count,
             restore: archive::restored(&found.version.entry, $store.now()),
             server_side_encryption: shown.by_cluster,
+            ssekms_key_id: shown.kms_key,
             sse_customer_algorithm: shown.algorithm,
             sse_customer_key_md5: shown.md5,
             ..$Output::default()

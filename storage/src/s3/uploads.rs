@@ -131,7 +131,10 @@ pub(super) async fn create(
         customer,
         secret: secret.map_err(StoreError::from)?,
     };
-    let (checksum_type, shown) = (upload.kind(), Shown::new(upload.customer.as_ref()));
+    let (checksum_type, shown) = (
+        upload.kind(),
+        Shown::new(upload.customer.as_ref(), &upload.attributes),
+    );
     // Lists have the uploads of a key in the order of their beginnings.
     let id = format!("{:012x}{}", store.now(), &store.new_id()[12..]);
     let (bucket, key) = (input.bucket.clone(), input.key.clone());
@@ -152,6 +155,7 @@ pub(super) async fn create(
         checksum_algorithm: input.checksum_algorithm,
         checksum_type,
         server_side_encryption: shown.by_cluster,
+        ssekms_key_id: shown.kms_key,
         sse_customer_algorithm: shown.algorithm,
         sse_customer_key_md5: shown.md5,
         ..CreateMultipartUploadOutput::default()
@@ -242,7 +246,7 @@ pub(super) async fn put_part(
     let e_tag = Some(ETag::Strong(hex::encode(written.md5)));
     let sum = written.sum.as_ref().filter(|_| is_wanted);
     let sum = sum.map(Checksum::from).unwrap_or_default();
-    let shown = Shown::new(found.customer.as_ref());
+    let shown = Shown::new(found.customer.as_ref(), &found.attributes);
     add(store, upload, input.part_number, written).await?;
     Ok(UploadPartOutput {
         e_tag,
@@ -252,6 +256,7 @@ pub(super) async fn put_part(
         checksum_sha1: sum.checksum_sha1,
         checksum_sha256: sum.checksum_sha256,
         server_side_encryption: shown.by_cluster,
+        ssekms_key_id: shown.kms_key,
         sse_customer_algorithm: shown.algorithm,
         sse_customer_key_md5: shown.md5,
         ..UploadPartOutput::default()
@@ -320,7 +325,7 @@ pub(super) async fn copy_part(
     let e_tag = Some(ETag::Strong(hex::encode(written.md5)));
     let sum = written.sum.as_ref().filter(|_| is_wanted);
     let sum = sum.map(Checksum::from).unwrap_or_default();
-    let shown = Shown::new(into.customer.as_ref());
+    let shown = Shown::new(into.customer.as_ref(), &into.attributes);
     add(store, upload, input.part_number, written).await?;
     Ok(UploadPartCopyOutput {
         copy_part_result: Some(CopyPartResult {
@@ -334,6 +339,7 @@ pub(super) async fn copy_part(
         }),
         copy_source_version_id,
         server_side_encryption: shown.by_cluster,
+        ssekms_key_id: shown.kms_key,
         sse_customer_algorithm: shown.algorithm,
         sse_customer_key_md5: shown.md5,
         ..UploadPartCopyOutput::default()

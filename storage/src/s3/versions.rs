@@ -53,6 +53,9 @@ pub(super) struct Attributes {
     pub(super) tags: BTreeMap<String, String>,
     /// The access control list. `None`: only the owner has access.
     pub(super) acl: Option<Vec<Granted>>,
+    /// The ARN of the KMS key that gateways check for each read.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) kms_key: Option<String>,
 }
 
 impl Attributes {

@@ -1,0 +1,253 @@
+//! The customer managed KMS keys of streams, tables and objects. As on AWS, the key must be enabled
+//! and the caller must be allowed to use it. This applies to embedded storage: other servers have
+//! their own key management.
+
+use hearth_aws_client::{Body, Service};
+use hearth_aws_protocol::{ApiError, ErrorCode, codes};
+use hearth_kit::{Context, Failure, KeyUse};
+use hearth_kms::{KeyStatus, key_status};
+use http::request::Parts;
+use http::{HeaderMap, HeaderValue, Method, Response};
+
+use super::document::Json;
+use super::json::Call;
+use super::resource::Resource;
+use super::s3::{Address, Object};
+use super::{Needed, lookup};
+use crate::app::App;
+
+/// The id of the access key with which gateways sign requests to embedded storage.
+pub const EMBEDDED_ACCESS_KEY_ID: &str = "hearth-up";
+
+const ALGORITHM: &str = "x-amz-server-side-encryption";
+const KEY_ID: &str = "x-amz-server-side-encryption-aws-kms-key-id";
+const CUSTOMER_ALGORITHM: &str = "x-amz-server-side-encryption-customer-algorithm";
+
+/// The actions that read or write items, besides those that end with `Item`.
+const OF_ITEMS: [&str; 3] = ["dynamodb:PartiQL", "dynamodb:Query", "dynamodb:Scan"];
+
+pub(super) fn is_embedded(app: &App, service: Service) -> bool {
+    let all = &app.options.endpoints;
+    let endpoint = match service {
+        Service::S3 => &all.s3,
+        Service::DynamoDb => &all.dynamodb,
+        Service::Kinesis => &all.kinesis,
+        _ => return false,
+    };
+    endpoint.access_key_id == EMBEDDED_ACCESS_KEY_ID
+}
+
+/// Returns a service's error for an error of KMS.
+fn error(service: Service, failure: Failure) -> ApiError {
+    if failure.is_passing() {
+        return ApiError::service_unavailable(failure.message);
+    }
+    let (of_kinesis, of_s3) = match failure.code.as_str() {
+        "DisabledException" => ("KMSDisabledException", "KMS.DisabledException"),
+        "NotFoundException" => ("KMSNotFoundException", "KMS.NotFoundException"),
+        "KMSInvalidStateException" => ("KMSInvalidStateException", "KMS.KMSInvalidStateException"),
+        _ if service == Service::Kinesis => ("KMSAccessDeniedException", ""),
+        _ => return ApiError::new(codes::ACCESS_DENIED, failure.message),
+    };
+    match service {
+        Service::Kinesis => ApiError::new(ErrorCode::new(of_kinesis, 400), failure.message),
+        Service::S3 => ApiError::new(ErrorCode::new(of_s3, 400), failure.message),
+        _ => ApiError::validation(format!("KMS key error: {}", failure.message)),
+    }
+}
+
+/// Returns the ARN of a key that a request sets. `None` for an AWS managed key.
+async fn resolve(cx: &Context, service: Service, name: &str) -> Result<Option<String>, ApiError> {
+    let (code, state) = match key_status(cx, name).await? {
+        KeyStatus::Managed => return Ok(None),
+        KeyStatus::Customer { arn, is_enabled } if is_enabled => return Ok(Some(arn)),
+        KeyStatus::Customer { .. } => ("DisabledException", "is not enabled"),
+        KeyStatus::Unknown => ("NotFoundException", "does not exist"),
+    };
+    let text = format!("Key '{name}' {state}");
+    Err(error(service, Failure::new(code, text, 400)))
+}
+
+/// Returns the ARN of the customer managed key of a table or a stream. A key that the cluster never
+/// had is not one: DynamoDB's engine invents an ARN for the AWS managed key, and earlier releases
+/// accepted any name.
+async fn key_of(app: &App, cx: &Context, resource: &Resource) -> Result<Option<String>, ApiError> {
+    let description = lookup::describe(app, resource).await?;
+    let Some(name) = &description.key else {
+        return Ok(None);
+    };
+    let arn = description.key_arn.get_or_try_init(|| async {
+        Ok::<_, ApiError>(match key_status(cx, name).await? {
+            KeyStatus::Customer { arn, .. } => Some(arn),
+            KeyStatus::Managed | KeyStatus::Unknown => None,
+        })
+    });
+    arn.await.cloned()
+}
+
+/// Returns the table or the stream whose data a permission is for, and the use of its key.
+pub(super) fn data_access(needed: &Needed) -> Option<(&Resource, KeyUse)> {
+    let (action, resource) = (&*needed.action, needed.tagged.as_ref()?);
+    let is_of_items =
+        action.ends_with("Item") || OF_ITEMS.iter().any(|one| action.starts_with(one));
+    match action {
+        "kinesis:PutRecord" | "kinesis:PutRecords" => Some((resource, KeyUse::GenerateDataKey)),
+        "kinesis:GetRecords" | "kinesis:SubscribeToShard" => Some((resource, KeyUse::Decrypt)),
+        _ => is_of_items.then_some((resource, KeyUse::Decrypt)),
+    }
+}
+
+/// Checks that the caller can use the key of a table or a stream.
+pub(super) async fn check(
+    app: &App,
+    cx: &Context,
+    resource: &Resource,
+    key_use: KeyUse,
+) -> Result<(), ApiError> {
+    if !is_embedded(app, resource.service()) {
+        return Ok(());
+    }
+    let Some(key) = key_of(app, cx, resource).await? else {
+        return Ok(());
+    };
+    let checked = match resource {
+        Resource::Stream(name) => {
+            let arn = cx.arn("kinesis", &format!("stream/{name}"));
+            let context = [("aws:kinesis:arn", arn.as_str())];
+            cx.check_key("kinesis", &key, key_use, &context).await
+        }
+        Resource::Table(name) => {
+            let context = [
+                ("aws:dynamodb:tableName", name.as_str()),
+                ("aws:dynamodb:subscriberId", cx.account().as_str()),
+            ];
+            cx.check_key("dynamodb", &key, key_use, &context).await
+        }
+        Resource::Bucket(_) | Resource::Queue(_) => Ok(()),
+    };
+    checked.map_err(|failure| error(resource.service(), failure))
+}
+
+/// Validates the key that a request gives to a table or a stream. `resource` is the request's.
+pub(super) async fn validate(
+    app: &App,
+    cx: &Context,
+    call: &mut Call,
+    resource: Option<&Resource>,
+) -> Result<(), ApiError> {
+    const TABLE_KEY: &str = "KMSMasterKeyId";
+    if !is_embedded(app, call.service) {
+        return Ok(());
+    }
+    if call.operation == "StartStreamEncryption" {
+        resolve(cx, call.service, call.input.required("KeyId")?).await?;
+    }
+    let Some(settings) = call.input.get_mut("SSESpecification") else {
+        return Ok(());
+    };
+    let key = match settings.optional(TABLE_KEY)? {
+        Some(name) => resolve(cx, call.service, name).await?,
+        None => None,
+    };
+    if key.is_some() && *settings.get("Enabled") != Json::Bool(true) {
+        let text = "KMSMasterKeyId can only be specified if Enabled is true";
+        return Err(ApiError::validation(text));
+    }
+    if let Some(table) = resource.filter(|_| call.operation == "UpdateTable")
+        && key != key_of(app, cx, table).await?
+    {
+        let text = "This server cannot change the customer managed key of a table.";
+        return Err(ApiError::validation(text));
+    }
+    if let Some(arn) = key {
+        settings.replace(TABLE_KEY, &arn);
+    }
+    Ok(())
+}
+
+fn header<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
+    Some(headers.get(name)?.to_str().unwrap_or_default())
+}
+
+/// Checks that the caller can use the key of an object. AWS's encryption context has the object's
+/// ARN, or the bucket's with an S3 Bucket Key. A policy may name either.
+async fn check_object(
+    cx: &Context,
+    object: &Object,
+    key: &str,
+    key_use: KeyUse,
+) -> Result<(), ApiError> {
+    let check = async |arn: String| {
+        cx.check_key("s3", key, key_use, &[("aws:s3:arn", &arn)])
+            .await
+    };
+    let bucket = format!("arn:aws:s3:::{}", object.bucket);
+    match check(format!("{bucket}/{}", object.key)).await {
+        Err(failure) if check(bucket).await.is_err() => Err(error(Service::S3, failure)),
+        _ => Ok(()),
+    }
+}
+
+/// Checks the keys of a copy's source and of a new object. The server gets the ARN of the new
+/// object's key, which may be the bucket's default.
+pub(crate) async fn check_upload(
+    app: &App,
+    cx: &Context,
+    address: &Address,
+    head: &mut Parts,
+) -> Result<(), ApiError> {
+    let is_write = matches!(head.method, Method::PUT | Method::POST);
+    if !is_write || address.key.is_empty() || !is_embedded(app, Service::S3) {
+        return Ok(());
+    }
+    if let Some(source) = Object::copied(&head.headers)? {
+        let headers = lookup::s3_head(app, &source).await?;
+        if let Some(key) = header(&headers, KEY_ID) {
+            check_object(cx, &source, key, KeyUse::Decrypt).await?;
+        }
+    }
+    if !address.creates_object(&head.method) {
+        head.headers.remove(KEY_ID);
+        return Ok(());
+    }
+    let headers = &mut head.headers;
+    let name = match (header(headers, ALGORITHM), header(headers, KEY_ID)) {
+        (Some("aws:kms" | "aws:kms:dsse"), Some(name)) => Some(name.to_owned()),
+        (_, Some(_)) => {
+            let text = "Server Side Encryption with AWS KMS managed key requires HTTP header \
+                        x-amz-server-side-encryption : aws:kms";
+            return Err(ApiError::new(ErrorCode::new("InvalidArgument", 400), text));
+        }
+        (None, None) if !headers.contains_key(CUSTOMER_ALGORITHM) => {
+            let bucket = Resource::Bucket(address.bucket.clone());
+            lookup::describe(app, &bucket).await?.key.clone()
+        }
+        (_, None) => None,
+    };
+    headers.remove(KEY_ID);
+    let owner = cx.in_account(app.auth.root());
+    if let Some(name) = name
+        && let Some(arn) = resolve(&owner, Service::S3, &name).await?
+    {
+        check_object(cx, &address.object(), &arn, KeyUse::GenerateDataKey).await?;
+        let arn = HeaderValue::try_from(arn);
+        let arn = arn.map_err(|error| ApiError::internal_failure(error.to_string()))?;
+        headers.insert(KEY_ID, arn);
+        headers.insert(ALGORITHM, HeaderValue::from_static("aws:kms"));
+    }
+    Ok(())
+}
+
+/// Returns the response to a GET, if the caller can use the key that it names.
+pub(crate) async fn check_download(
+    app: &App,
+    cx: &Context,
+    address: &Address,
+    response: Response<Body>,
+) -> Result<Response<Body>, ApiError> {
+    let key = header(response.headers(), KEY_ID).filter(|_| is_embedded(app, Service::S3));
+    if let Some(key) = key.map(str::to_owned) {
+        check_object(cx, &address.object(), &key, KeyUse::Decrypt).await?;
+    }
+    Ok(response)
+}
