@@ -269,7 +269,6 @@ fn kept(config: &FunctionConfig, name: &str) -> FunctionConfiguration {
     let mode = tracing
         .and_then(|t| t.mode)
         .unwrap_or_else(|| "PassThrough".to_owned());
-    let key: Option<String> = member(config, "KMSKeyArn");
     let is_overridden = !Overrides::of(config).is_empty();
     let image: Option<ImageConfig> = member(config, IMAGE_CONFIG).filter(|_| is_overridden);
     let files: Option<Vec<FileSystemConfig>> = member(config, "FileSystemConfigs");
@@ -278,7 +277,7 @@ fn kept(config: &FunctionConfig, name: &str) -> FunctionConfiguration {
         dead_letter_config: config.dead_letter().map(|arn| DeadLetterConfig {
             target_arn: Some(arn),
         }),
-        kms_key_arn: key.filter(|arn| !arn.is_empty()),
+        kms_key_arn: key(config),
         tracing_config: Some(TracingConfigResponse { mode: Some(mode) }),
         file_system_configs: files.filter(|files| !files.is_empty()),
         image_config_response: image.map(|image_config| ImageConfigResponse {
@@ -292,6 +291,11 @@ fn kept(config: &FunctionConfig, name: &str) -> FunctionConfiguration {
         capacity_provider_config: member(config, "CapacityProviderConfig"),
         ..FunctionConfiguration::default()
     }
+}
+
+/// Returns the ARN of the key of the environment variables.
+pub(super) fn key(config: &FunctionConfig) -> Option<String> {
+    member(config, "KMSKeyArn").filter(|arn: &String| !arn.is_empty())
 }
 
 /// Returns a kept member, which was validated when it was sent. A member that cannot be read counts

@@ -24,6 +24,7 @@ mod event_invoke;
 mod functions;
 mod image;
 pub mod invoke;
+mod keys;
 mod layer_policy;
 mod layers;
 pub mod links;

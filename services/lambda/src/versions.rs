@@ -13,7 +13,7 @@ use hearth_core::ids::Version;
 use hearth_kit::Context;
 
 use super::errors::unsupported;
-use super::{documents, page};
+use super::{documents, keys, page};
 
 pub(super) async fn publish(
     cx: &Context,
@@ -35,7 +35,7 @@ pub(super) async fn publish(
     };
     let published = control_function(cx, &request, &function).await?;
     let newest = Version::Number(published.last_version);
-    Ok(documents::version(&published, newest, &cx.region))
+    keys::redact(cx, documents::version(&published, newest, &cx.region)).await
 }
 
 pub(super) async fn list(
@@ -53,7 +53,7 @@ pub(super) async fn list(
     let (versions, next_marker) = page::cut(documents, page::size(input.max_items));
     Ok(ListVersionsByFunctionResponse {
         next_marker,
-        versions: Some(versions),
+        versions: Some(keys::redact_all(cx, versions).await?),
     })
 }
 

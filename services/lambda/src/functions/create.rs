@@ -16,7 +16,7 @@ use super::super::code_source::{self, Archive, ArchiveMembers};
 use super::super::errors::unsupported;
 use super::super::resources::with_documents;
 use super::super::{configuration, documents, image, signing};
-use crate::{layers, providers, roles, vpc};
+use crate::{keys, layers, providers, roles, vpc};
 
 pub(crate) async fn handle(
     cx: &Context,
@@ -39,6 +39,7 @@ pub(crate) async fn handle(
     let mut config = configuration::of_create(input)?;
     roles::check_role(cx, &function, &config.role)?;
     roles::check_dead_letter(cx, &function, &config.role, config.dead_letter().as_deref())?;
+    keys::check_write(cx, &function, &config).await?;
     if code_signing.is_some() && config.package_type == PackageType::Image {
         return Err(signing::not_for_images());
     }
@@ -71,7 +72,7 @@ pub(crate) async fn handle(
         number => Version::Number(number),
     };
     let region = &cx.region;
-    Ok(documents::named(&made, version, region, None))
+    keys::redact(cx, documents::named(&made, version, region, None)).await
 }
 
 /// Looks up what the configuration names: a VPC, layers, a capacity provider, and the code signing

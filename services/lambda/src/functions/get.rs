@@ -16,7 +16,7 @@ use hearth_routing::not_found;
 
 use super::super::documents;
 use super::super::errors::api_error;
-use crate::authority;
+use crate::{authority, keys};
 
 pub(crate) async fn function(
     cx: &Context,
@@ -48,7 +48,7 @@ pub(crate) async fn function(
     let refusal = authority::check_tags(cx, &name).err();
     let tags = Some(function.tags).filter(|tags| !tags.is_empty() && refusal.is_none());
     Ok(GetFunctionResponse {
-        configuration: Some(configuration),
+        configuration: Some(keys::redact(cx, configuration).await?),
         code: Some(location),
         tags,
         tags_error: refusal.map(|error| TagsError {
@@ -76,12 +76,8 @@ pub(crate) async fn configuration(
 ) -> Result<FunctionConfiguration, ApiError> {
     let name = function_named(cx, &input.function_name, input.qualifier.as_deref())?;
     let (function, version) = qualified(cx, &name).await?;
-    Ok(documents::named(
-        &function,
-        version,
-        &cx.region,
-        name.qualifier.as_ref(),
-    ))
+    let document = documents::named(&function, version, &cx.region, name.qualifier.as_ref());
+    keys::redact(cx, document).await
 }
 
 /// Returns the function and the version that the qualifier names. For an alias this is the version

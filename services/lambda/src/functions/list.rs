@@ -3,6 +3,7 @@
 
 use crate::codes;
 use crate::control::{read, unexpected};
+use crate::keys;
 use crate::part::lambda;
 use crate::{ListFunctionsRequest, ListFunctionsResponse};
 use hearth_aws_protocol::ApiError;
@@ -51,21 +52,17 @@ pub(crate) async fn handle(
         let next_marker = next_marker.or(last);
         return Ok(ListFunctionsResponse {
             next_marker,
-            functions: Some(functions),
+            functions: Some(keys::redact_all(cx, functions).await?),
         });
     }
     let after = after.map(|(name, _)| name);
     let (functions, more) = page_after(cx, after, size).await?;
     let last = functions.last().filter(|_| more);
+    let listed = |function| documents::listed(documents::configuration(function, region, None));
+    let listed = functions.iter().map(listed).collect();
     Ok(ListFunctionsResponse {
         next_marker: last.map(|function| page::marker(function.name.as_str())),
-        functions: Some(
-            functions
-                .iter()
-                .map(|function| documents::configuration(function, region, None))
-                .map(documents::listed)
-                .collect(),
-        ),
+        functions: Some(keys::redact_all(cx, listed).await?),
     })
 }
 

@@ -18,7 +18,7 @@ use super::super::code_source::{self, ArchiveMembers};
 use super::super::errors::unsupported;
 use super::super::resources::with_documents;
 use super::super::{configuration as configurations, documents, image, together};
-use crate::{layers, providers, roles, signing, vpc};
+use crate::{keys, layers, providers, roles, signing, vpc};
 
 pub(crate) async fn code(
     cx: &Context,
@@ -52,9 +52,9 @@ pub(crate) async fn code(
     let region = &cx.region;
     if publish {
         let newest = Version::Number(updated.last_version);
-        return Ok(documents::version(&updated, newest, region));
+        return keys::redact(cx, documents::version(&updated, newest, region)).await;
     }
-    Ok(documents::configuration(&updated, region, None))
+    keys::redact(cx, documents::configuration(&updated, region, None)).await
 }
 
 /// Returns the function of an update. AWS refuses published versions with a text of its own.
@@ -172,6 +172,7 @@ pub(crate) async fn configuration(
         roles::check_role(cx, &function, role)?;
     }
     check_dead_letter(cx, &function, &patch).await?;
+    keys::check_update(cx, &function, &patch).await?;
     let plan = name_documents(cx, &function, &mut patch).await?;
     let (account, name) = owned(&function);
     let request = ControlRequest::UpdateFunctionConfiguration {
@@ -181,7 +182,7 @@ pub(crate) async fn configuration(
         revision_id,
     };
     let updated = control_function(cx, &with_documents(request, plan), &function).await?;
-    Ok(documents::configuration(&updated, &cx.region, None))
+    keys::redact(cx, documents::configuration(&updated, &cx.region, None)).await
 }
 
 #[cfg(test)]

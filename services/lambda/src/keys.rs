@@ -1,0 +1,115 @@
+//! The customer managed key of a function's environment variables. As on AWS, a caller needs the key
+//! to set the variables and to read them. Invocations do not use the key.
+
+use hearth_aws_protocol::ApiError;
+use hearth_core::function::{ConfigPatch, FunctionConfig};
+use hearth_core::name::{FunctionRef, function_arn};
+use hearth_kit::{Context, KeyUse};
+
+use crate::control::read;
+use crate::{EnvironmentError, FunctionConfiguration, codes, documents};
+
+/// The name of the function's ARN in the encryption context.
+const CONTEXT: &str = "aws:lambda:FunctionArn";
+
+/// Checks that the caller can encrypt with the key, if the function has a key and variables.
+pub(crate) async fn check_write(
+    cx: &Context,
+    function: &FunctionRef,
+    config: &FunctionConfig,
+) -> Result<(), ApiError> {
+    let has_variables = config.environment.iter().any(|all| !all.is_empty());
+    let Some(key) = documents::key(config).filter(|_| has_variables) else {
+        return Ok(());
+    };
+    let arn = function_arn(&cx.region, &function.account, &function.name);
+    let context = [(CONTEXT, arn.as_str())];
+    match cx
+        .check_key("lambda", &key, KeyUse::Encrypt, &context)
+        .await
+    {
+        Ok(()) => Ok(()),
+        Err(failure) if failure.is_passing() => Err(ApiError::service_unavailable(failure.message)),
+        Err(failure) => Err(ApiError::new(
+            codes::INVALID_PARAMETER_VALUE,
+            format!(
+                "Lambda was unable to encrypt your environment variables because the KMS key cannot be used. KMS Exception: {} KMS Message: {}",
+                failure.code, failure.message
+            ),
+        )),
+    }
+}
+
+/// Returns an error in place of the variables if the caller cannot decrypt with the function's key.
+pub(crate) async fn redact(
+    cx: &Context,
+    mut document: FunctionConfiguration,
+) -> Result<FunctionConfiguration, ApiError> {
+    let (Some(key), Some(environment)) = (&document.kms_key_arn, &mut document.environment) else {
+        return Ok(document);
+    };
+    if environment.variables.iter().all(|all| all.is_empty()) {
+        return Ok(document);
+    }
+    let arn = document.function_arn.as_deref().unwrap_or_default();
+    // The ARN of a version or an alias has an eighth field.
+    let unqualified = arn
+        .match_indices(':')
+        .nth(6)
+        .map_or(arn, |(at, _)| &arn[..at]);
+    let context = [(CONTEXT, unqualified)];
+    match cx.check_key("lambda", key, KeyUse::Decrypt, &context).await {
+        Ok(()) => {}
+        Err(failure) if failure.is_passing() => {
+            return Err(ApiError::service_unavailable(failure.message));
+        }
+        Err(failure) => {
+            environment.variables = None;
+            environment.error = Some(EnvironmentError {
+                message: Some(format!(
+                    "Lambda was unable to decrypt your environment variables because the KMS key cannot be used. KMS Exception: {} KMS Message: {}",
+                    failure.code, failure.message
+                )),
+                error_code: Some(failure.code),
+            });
+        }
+    }
+    Ok(document)
+}
+
+/// Applies [`redact`] to a page of a list.
+pub(crate) async fn redact_all(
+    cx: &Context,
+    documents: Vec<FunctionConfiguration>,
+) -> Result<Vec<FunctionConfiguration>, ApiError> {
+    let mut all = Vec::with_capacity(documents.len());
+    for document in documents {
+        all.push(redact(cx, document).await?);
+    }
+    Ok(all)
+}
+
+/// Checks an update that changes the key or the variables. A new key encrypts the old variables
+/// again, so the caller must be able to read them.
+pub(crate) async fn check_update(
+    cx: &Context,
+    function: &FunctionRef,
+    patch: &ConfigPatch,
+) -> Result<(), ApiError> {
+    if patch.environment.is_none() && !patch.kept.contains_key("KMSKeyArn") {
+        return Ok(());
+    }
+    let known = read(cx, function).await?;
+    let mut config = known.latest.config.clone();
+    patch.apply_to(&mut config);
+    if patch.environment.is_none() {
+        if documents::key(&config) == documents::key(&known.latest.config) {
+            return Ok(());
+        }
+        let old = redact(cx, documents::configuration(&known, &cx.region, None)).await?;
+        if let Some(text) = old.environment.and_then(|one| one.error?.message) {
+            return Err(ApiError::new(codes::INVALID_PARAMETER_VALUE, text));
+        }
+    }
+    check_write(cx, function, &config).await
+}
