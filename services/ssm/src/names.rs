@@ -219,15 +219,6 @@ impl Path {
         let rest = document.strip_prefix(&self.0);
         rest.is_some_and(|rest| is_recursive || !rest.contains('/'))
     }
-
-    /// Returns the ARN by which policies name the path.
-    pub(crate) fn arn(&self, scope: Scope<'_>) -> String {
-        let path = match self.0.as_str() {
-            "/" => "/",
-            path => path.trim_end_matches('/'),
-        };
-        scope.arn("ssm", &format!("parameter{path}"))
-    }
 }
 
 fn is_allowed(character: char) -> bool {

@@ -154,8 +154,5 @@ fn arns_have_one_slash_before_the_name() {
             Name::new(scope, "/a/b").unwrap().arn(scope),
             format!("{ARN}/a/b")
         );
-        for (path, arn) in [("/", "/"), ("/a", "/a"), ("/a/b/", "/a/b")] {
-            assert_eq!(Path::new(path).unwrap().arn(scope), format!("{ARN}{arn}"));
-        }
     });
 }

@@ -3,7 +3,7 @@
 use hearth_kit::Scope;
 use serde_json::{Map, Value};
 
-use crate::names::{Path, Reference};
+use crate::names::Reference;
 
 /// Returns the ARNs of the parameters or of the path of a request. DescribeParameters is about all
 /// parameters, regardless of the members of the request.
@@ -14,7 +14,7 @@ pub(crate) fn resources(
 ) -> Vec<String> {
     // Handlers refuse a broken name later. A caller with a policy for all parameters may see the
     // reason.
-    let broken = |text: &str| {
+    let as_sent = |text: &str| {
         let text = text.trim().trim_start_matches('/');
         scope.arn("ssm", &format!("parameter/{text}"))
     };
@@ -23,12 +23,12 @@ pub(crate) fn resources(
     }
     if operation == "GetParametersByPath" {
         let path = members.get("Path").and_then(Value::as_str);
-        let arn = |text| Path::new(text).map_or_else(|_| broken(text), |path| path.arn(scope));
-        return path.map(arn).into_iter().collect();
+        // As on AWS, the ARN keeps a slash at the end, so that `parameter/app/*` allows `/app/`.
+        return path.map(as_sent).into_iter().collect();
     }
     let arn = |text| {
         let reference = Reference::new(scope, text);
-        reference.map_or_else(|_| broken(text), |reference| reference.name.arn(scope))
+        reference.map_or_else(|_| as_sent(text), |reference| reference.name.arn(scope))
     };
     let one = ["Name", "ResourceId"]
         .into_iter()
@@ -70,7 +70,7 @@ mod tests {
             (
                 "GetParametersByPath",
                 json!({"Path": "/a/b/"}),
-                vec!["/a/b"],
+                vec!["/a/b/"],
             ),
             ("GetParametersByPath", json!({"Path": "a"}), vec!["/a"]),
             (
