@@ -1,6 +1,7 @@
 //! The `hearth` executable: it reads the command line and starts the chosen role. The code of a
 //! role is in its own crate.
 
+mod aws_client;
 mod backup;
 mod cli;
 mod credentials;

@@ -22,6 +22,7 @@ use tonic::{Request, Status};
 use zip::ZipWriter;
 use zip::write::SimpleFileOptions;
 
+use crate::aws_client::AwsClient;
 use crate::credentials::{self, Credentials};
 use crate::role;
 
@@ -34,6 +35,11 @@ const ACTIVE_WITHIN: Duration = Duration::from_secs(120);
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 /// The most different errors that are printed.
 const ERRORS_SHOWN: usize = 10;
+/// The function's role on clusters that accept any. It does not exist.
+const UNCHECKED_ROLE: &str = "arn:aws:iam::000000000000:role/hearth-try";
+const TRUST_POLICY: &str = r#"{"Version":"2012-10-17","Statement":[{"Effect":"Allow","Principal":{"Service":"lambda.amazonaws.com"},"Action":"sts:AssumeRole"}]}"#;
+/// The most attempts to create the function. Another gateway may not know a new role yet.
+const CREATE_ATTEMPTS: usize = 50;
 const EVENT: &[u8] = br#"{"hearth":"try"}"#;
 
 #[derive(Clone, Debug, clap::Args)]
@@ -80,8 +86,19 @@ pub(crate) async fn run(args: TryArgs) -> anyhow::Result<()> {
         seams: seams.clone(),
     };
     let name = format!("hearth-try-{:016x}", seams.random.u64());
-    let tried = Box::pin(gateway.run(&name, &args.runtime, args.time)).await;
-    let deleted = gateway.delete(&name).await;
+    let mut has_role = false;
+    let tried = Box::pin(async {
+        gateway
+            .create_with_role(&name, &args.runtime, &mut has_role)
+            .await?;
+        anyhow::Ok(gateway.run(&name, args.time).await)
+    });
+    let tried = tried.await;
+    let mut deleted = gateway.delete(&name).await;
+    if has_role {
+        let request = format!("DeleteRole&RoleName={name}");
+        deleted = deleted.and(gateway.call_iam(&request).await.map(drop));
+    }
     let outcome = tried?;
     println!("{}", outcome.text());
     deleted.with_context(|| format!("deleting the function {name}"))?;
@@ -128,17 +145,11 @@ pub(crate) fn endpoint() -> Option<String> {
 }
 
 impl Gateway {
-    async fn run(
-        &self,
-        name: &str,
-        runtime: &str,
-        time: Option<HumanDuration>,
-    ) -> anyhow::Result<Outcome> {
-        self.create(name, runtime).await?;
+    async fn run(&self, name: &str, time: Option<HumanDuration>) -> Outcome {
         let Some(time) = time else {
             let mut outcome = Outcome::default();
             outcome.add(self.invoke(name).await);
-            return Ok(outcome);
+            return outcome;
         };
         println!("{name} is invoked by {CLIENTS} clients");
         let stopping = tokio_util::sync::CancellationToken::new();
@@ -155,7 +166,7 @@ impl Gateway {
             stopping.cancel();
         };
         let (outcomes, ()) = tokio::join!(clients, end);
-        Ok(outcomes.into_iter().fold(Outcome::default(), Outcome::and))
+        outcomes.into_iter().fold(Outcome::default(), Outcome::and)
     }
 
     fn channel(&self) -> anyhow::Result<ClusterChannel> {
@@ -176,14 +187,53 @@ impl Gateway {
         request
     }
 
+    /// Calls an action of IAM. `action` includes its parameters.
+    async fn call_iam(&self, action: &str) -> anyhow::Result<String> {
+        let headers = [("content-type", "application/x-www-form-urlencoded")];
+        let form = format!("Version=2010-05-08&Action={action}");
+        let (status, body) = AwsClient::new(&self.addr)?
+            .post("iam", &headers, form)
+            .await?;
+        anyhow::ensure!(status.is_success(), "IAM returns {status}: {body}");
+        Ok(body)
+    }
+
+    /// Creates the function. If the cluster enforces roles, this first creates one without
+    /// permissions, and sets `has_role`.
+    async fn create_with_role(
+        &self,
+        name: &str,
+        runtime: &str,
+        has_role: &mut bool,
+    ) -> anyhow::Result<()> {
+        let mut role = UNCHECKED_ROLE.to_owned();
+        for _ in 1..CREATE_ATTEMPTS {
+            match self.create(name, runtime, &role).await {
+                Err(error) if error.to_string().contains("cannot be assumed by Lambda") => {}
+                created => return created,
+            }
+            if !*has_role {
+                let request =
+                    format!("CreateRole&RoleName={name}&AssumeRolePolicyDocument={TRUST_POLICY}");
+                let response = self.call_iam(&request).await?;
+                *has_role = true;
+                let arn = response.split_once("<Arn>");
+                let arn = arn.and_then(|(_, rest)| rest.split_once('<'));
+                arn.context("IAM returns no role")?.0.clone_into(&mut role);
+            }
+            tokio::time::sleep(LOOK_EVERY).await;
+        }
+        self.create(name, runtime, &role).await
+    }
+
     /// Makes the function and waits until it can be invoked.
-    async fn create(&self, name: &str, runtime: &str) -> anyhow::Result<()> {
+    async fn create(&self, name: &str, runtime: &str, role: &str) -> anyhow::Result<()> {
         let (handler, zip_file) = program(runtime)?;
         let request = pb::CreateFunctionRequest {
             name: name.to_owned(),
             runtime: runtime.to_owned(),
             handler: handler.to_owned(),
-            role: "arn:aws:iam::000000000000:role/hearth-try".to_owned(),
+            role: role.to_owned(),
             zip_file: zip_file.into(),
             description: "Made by `hearth try`".to_owned(),
             ..pb::CreateFunctionRequest::default()

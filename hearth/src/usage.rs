@@ -6,25 +6,16 @@ mod focus;
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
-use std::time::Duration;
 
 use anyhow::{Context as _, bail};
-use hearth_aws_protocol::sigv4::{self, SecretKey, Signer};
 use hearth_core::Arn;
 use hearth_core::usage::{DAY_S, decimal, month_of};
-use hearth_node::Seams;
-use http::Request;
 use serde_json::{Value, json};
 use time::macros::format_description;
 use time::{Date, OffsetDateTime};
 
-use crate::credentials::Credentials;
+use crate::aws_client::AwsClient;
 use crate::{show, trial};
-
-/// The longest wait for an answer. The gateway asks all workers.
-const TIMEOUT: Duration = Duration::from_secs(30);
-/// Cost Explorer is global, and its requests are signed for this region.
-const REGION: &str = "us-east-1";
 
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct UsageArgs {
@@ -107,13 +98,7 @@ struct Bill {
 }
 
 /// The way to Cost Explorer.
-struct Client {
-    http: reqwest::Client,
-    url: String,
-    access_key_id: String,
-    secret: SecretKey,
-    seams: Seams,
-}
+struct Client(AwsClient);
 
 fn text(value: &Value) -> String {
     value.as_str().unwrap_or_default().to_owned()
@@ -210,49 +195,17 @@ impl Client {
     fn new(gateway: Option<String>) -> anyhow::Result<Self> {
         let gateway = gateway.or_else(trial::endpoint);
         let gateway = gateway.unwrap_or_else(|| "127.0.0.1:9100".to_owned());
-        let Credentials {
-            access_key_id,
-            secret_access_key,
-        } = trial::root_credentials(&gateway)?;
-        Ok(Self {
-            // The gateway is reached without TLS, so the client needs no CAs.
-            http: reqwest::Client::builder()
-                .no_proxy()
-                .timeout(TIMEOUT)
-                .tls_certs_only(Vec::new())
-                .build()?,
-            url: format!("http://{gateway}/"),
-            access_key_id,
-            secret: SecretKey::new(secret_access_key),
-            seams: Seams::system(),
-        })
+        AwsClient::new(&gateway).map(Self)
     }
 
     async fn call(&self, operation: &str, input: &Value) -> anyhow::Result<Value> {
-        let body = input.to_string();
-        let request = Request::post(&self.url)
-            .header("content-type", "application/x-amz-json-1.1")
-            .header(
-                "x-amz-target",
-                format!("AWSInsightsIndexService.{operation}"),
-            )
-            .body(())?;
-        let (mut parts, ()) = request.into_parts();
-        let signer = Signer {
-            access_key_id: &self.access_key_id,
-            secret: &self.secret,
-            session_token: None,
-            region: REGION,
-            service: "ce",
-        };
-        let now_s = i64::try_from(self.seams.clock.unix_ms() / 1_000)?;
-        let now = OffsetDateTime::from_unix_timestamp(now_s)?;
-        sigv4::sign(&mut parts, body.as_bytes(), signer, now)?;
-        let request = reqwest::Request::try_from(Request::from_parts(parts, body))?;
-        let response = self.http.execute(request).await;
-        let response = response.with_context(|| format!("asking {}", self.url))?;
-        let (status, body) = (response.status(), response.bytes().await?);
-        let answer: Value = serde_json::from_slice(&body).unwrap_or_default();
+        let target = format!("AWSInsightsIndexService.{operation}");
+        let headers = [
+            ("content-type", "application/x-amz-json-1.1"),
+            ("x-amz-target", &target),
+        ];
+        let (status, body) = self.0.post("ce", &headers, input.to_string()).await?;
+        let answer: Value = serde_json::from_str(&body).unwrap_or_default();
         if !status.is_success() {
             let message = [&answer["message"], &answer["Message"]].map(text).concat();
             bail!("the gateway answers {status}: {message}");
@@ -296,7 +249,7 @@ pub(crate) async fn run(args: UsageArgs) -> anyhow::Result<()> {
     let client = Client::new(args.gateway)?;
     let month = match &args.month {
         Some(month) => Month::read(month)?,
-        None => Month::of(client.seams.clock.unix_ms() / 1_000)?,
+        None => Month::of(client.0.seams.clock.unix_ms() / 1_000)?,
     };
     let mut filters = Vec::new();
     if let Some(function) = &args.function {

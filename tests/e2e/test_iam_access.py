@@ -1,6 +1,7 @@
 """Who may do what: users with access keys, sessions of roles, and what their policies let them do at Lambda, IAM and STS."""
 
 import json
+import subprocess
 import uuid
 
 import boto3
@@ -12,7 +13,7 @@ from botocore.config import Config
 from botocore.credentials import Credentials
 from botocore.exceptions import ClientError
 
-from harness import Cluster, until, zipped
+from harness import HEARTH, Cluster, until, zipped
 
 ACCOUNT = "000000000000"
 HANDLER = {"f.py": "def handler(event, context):\n    return 'ran'\n"}
@@ -414,5 +415,7 @@ def test_all_gateways_know_new_keys_and_roles_can_be_enforced(tmp_path, unique):
         iam.put_role_policy(RoleName="r", PolicyName="p", PolicyDocument=document(allow("sqs:Send*", queue)))
         until(lambda: functions.put_function_event_invoke_config(**destination), "the policy is known")
         functions.update_function_configuration(FunctionName="f", **dead)
+        subprocess.run([HEARTH, "try"], env=cluster.env(), check=True, timeout=120)
+        assert [one["RoleName"] for one in iam.list_roles()["Roles"]] == ["r"]
     finally:
         cluster.stop()
