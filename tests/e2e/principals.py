@@ -8,7 +8,8 @@ from botocore.config import Config
 from botocore.exceptions import ClientError
 
 ACCOUNT = "000000000000"
-DENIALS = ("AccessDenied", "AuthorizationError", "UnauthorizedOperation")
+# A response to HEAD has only a status.
+DENIALS = ("AccessDenied", "AuthorizationError", "UnauthorizedOperation", "403")
 
 
 def policy(*statements):

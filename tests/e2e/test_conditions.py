@@ -279,3 +279,66 @@ def test_the_simulator_evaluates_the_policies_of_a_principal(cluster, root):
     custom = root("iam").simulate_custom_policy(PolicyInputList=[policy(allow("s3:Get*"))], ActionNames=["s3:GetObject"])
     assert custom["EvaluationResults"][0]["EvalDecision"] == "allowed"
     assert error_of(root("iam").simulate_principal_policy, PolicySourceArn=user.arn + "x", ActionNames=actions)[0] == "NoSuchEntity"
+
+
+def test_the_key_of_a_function_controls_its_variables(cluster, client, root, name):
+    key, variables = root("kms").create_key()["KeyMetadata"]["Arn"], {"Variables": {"SECRET": "hush"}}
+    create(client, name, HANDLER, KMSKeyArn=key, Environment=variables, Publish=True)
+    narrow = create_user(cluster, allow("lambda:*")).lambda_
+    assert narrow.get_function_configuration(FunctionName=name)["Environment"]["Error"]["ErrorCode"] == "AccessDeniedException"
+    for shown in (narrow.get_function(FunctionName=name, Qualifier="1"), narrow.list_versions_by_function(FunctionName=name),
+                  narrow.get_paginator("list_functions").paginate().build_full_result(), narrow.publish_version(FunctionName=name)):
+        assert key in str(shown) and "hush" not in str(shown)
+    for change in ({"KMSKeyArn": ""}, {"Environment": variables}):
+        assert error_of(narrow.update_function_configuration, FunctionName=name, **change)[0] == "InvalidParameterValueException"
+    assert json.load(narrow.invoke(FunctionName=name)["Payload"]) == "ran"
+    of_function = equals("kms:EncryptionContext:aws:lambda:FunctionArn", f"arn:aws:lambda:us-east-1:{ACCOUNT}:function:{name}")
+    user = create_user(cluster, allow("lambda:*"), allow("kms:Decrypt", key, **of_function)).lambda_
+    assert user.get_function_configuration(FunctionName=name, Qualifier="1")["Environment"] == variables
+    client.delete_function(FunctionName=name)
+
+
+def test_a_policy_for_the_parameters_below_a_path_allows_their_list(cluster, root, name):
+    root("ssm").put_parameter(Name=f"/{name}/a", Value="v", Type="String")
+    user = create_user(cluster, allow("ssm:GetParametersByPath", f"arn:aws:ssm:*:*:parameter/{name}/*"))
+    assert len(user.ssm.get_parameters_by_path(Path=f"/{name}/")["Parameters"]) == 1
+    assert is_denied(user.ssm.get_parameters_by_path, Path="/", Recursive=True)
+
+
+def test_a_deny_on_a_domain_applies_in_every_case(cluster, root, name):
+    domain = f"{name}.example.com"
+    root("apigatewayv2").create_domain_name(DomainName=domain.upper())
+    user = create_user(cluster, allow(), deny("*", f"arn:aws:apigateway:*::/domainnames/{domain}*"))
+    for spelling in (domain, domain.upper()):
+        assert is_denied(user.apigatewayv2.get_domain_name, DomainName=spelling)
+        assert is_denied(user.apigatewayv2.get_api_mappings, DomainName=spelling)
+        assert error_of(user.apigateway.get_domain_name, domainName=spelling)[0] != ""
+        assert error_of(user.apigateway.delete_domain_name, domainName=spelling)[0] != ""
+    root("apigatewayv2").delete_domain_name(DomainName=domain)
+
+
+def test_a_deny_in_the_policy_of_a_repository_applies(cluster, root, name):
+    root("ecr").create_repository(repositoryName=name)
+    denied, other = create_user(cluster, allow()), create_user(cluster, allow())
+    statement = {"Effect": "Deny", "Principal": {"AWS": denied.arn}, "Action": "ecr:*"}
+    root("ecr").set_repository_policy(repositoryName=name, policyText=policy(statement))
+    assert "explicit deny in a resource-based policy" in error_of(denied.ecr.delete_repository_policy, repositoryName=name)[1]
+    assert is_denied(denied.ecr.describe_repositories, repositoryNames=[name])
+    other.ecr.delete_repository(repositoryName=name)
+
+
+def test_the_evaluations_of_one_request_are_limited(cluster):
+    ssm = create_user(cluster, allow()).ssm
+    assert "too many resources" in error_of(ssm.get_parameters, Names=[f"n{n}" for n in range(10_001)])[1]
+    assert "too many resources" not in error_of(ssm.get_parameters, Names=[f"n{n}" for n in range(11)])[1]
+
+
+def test_the_work_of_the_simulator_is_limited(root):
+    def simulate(values):
+        entry = {"ContextKeyName": "aws:TagKeys", "ContextKeyValues": ["v" * 1_000] * values, "ContextKeyType": "stringList"}
+        return root("iam").simulate_custom_policy(
+            PolicyInputList=[policy(allow("s3:*", "arn:aws:s3:::" + "b" * 100_000))], ActionNames=["s3:GetObject"] * 5, ContextEntries=[entry])
+
+    page = simulate(1)
+    assert page["IsTruncated"] and len(page["EvaluationResults"]) == 1
+    assert error_of(simulate, values=3) == ("InvalidInput", "The policies and the context entries are too large.")

@@ -1,7 +1,7 @@
 """Every operation of every service, for callers whose policies must deny it.
 
-The operations are those of services/*/model.json, so a new one joins by itself. AWS's Service Authorization Reference says which of them
-have a resource, and which resources have tags.
+The operations are those of services/*/model.json and of botocore's models for storage, so a new one joins by itself. AWS's Service
+Authorization Reference says which of them have a resource, and which resources have tags.
 """
 
 import importlib.util
@@ -9,6 +9,7 @@ import json
 import pathlib
 import re
 
+import botocore.session
 import pytest
 from botocore import xform_name
 
@@ -22,6 +23,16 @@ OPERATIONS = [
     for operation, shapes in json.loads(path.read_text())["operations"].items()
     if set(shapes) - {"http"}
 ]
+STORAGE = ("s3", "dynamodb", "dynamodbstreams", "kinesis")
+OPERATIONS += [
+    (service, name)
+    for service in STORAGE
+    for name in botocore.session.get_session().get_service_model(service).operation_names
+    # These are signed for S3 Express and S3 Object Lambda, which Hearth does not have.
+    if name not in ("ListDirectoryBuckets", "WriteGetObjectResponse")
+]
+# The gateway's errors for operations of storage that it does not authorize. It forwards none of them.
+REJECTIONS = ("The operation is not known.", "The operation is not supported.", "Hearth does not support resource policies")
 # AWS needs no permission for these. The other unsigned operations are marked in their models.
 PUBLIC = {("sts", "GetCallerIdentity"), ("sts", "GetSessionToken"), ("sns", "ConfirmSubscription")}
 NAME, TAGS, TAG_LIST = "swept", {"team": "a"}, [{"Key": "team", "Value": "a"}]
@@ -93,6 +104,7 @@ def members(cluster):
     http = root("apigatewayv2").create_api(Name=NAME, ProtocolType="HTTP", Tags=TAGS)["ApiId"]
     api = f"arn:aws:apigateway:{cluster.info['region']}::"
     return {
+        **storage_members(root),
         "apigateway": {"restApiId": rest, "resourceArn": f"{api}/restapis/{rest}"},
         "apigatewayv2": {"ApiId": http, "ResourceArn": f"{api}/apis/{http}"},
         "cloudformation": {"StackName": NAME},
@@ -113,6 +125,41 @@ def members(cluster):
         "sqs": {"QueueUrl": queue, "QueueName": NAME, "SourceArn": arn("sqs", NAME)},
         "ssm": {"Name": NAME, "Names": [NAME], "ResourceId": NAME},
         "sts": {"RoleArn": role},
+    }
+
+
+def storage_members(root):
+    root("s3").create_bucket(Bucket=NAME)
+    root("s3").put_bucket_tagging(Bucket=NAME, Tagging={"TagSet": TAG_LIST})
+    table = root("dynamodb").create_table(
+        TableName=NAME, BillingMode="PAY_PER_REQUEST", KeySchema=[{"AttributeName": "id", "KeyType": "HASH"}], Tags=TAG_LIST,
+        AttributeDefinitions=[{"AttributeName": "id", "AttributeType": "S"}],
+        StreamSpecification={"StreamEnabled": True, "StreamViewType": "KEYS_ONLY"})["TableDescription"]
+    changes = {"StreamArn": table["LatestStreamArn"]}
+    changes["ShardId"] = root("dynamodbstreams").describe_stream(**changes)["StreamDescription"]["Shards"][0]["ShardId"]
+    root("kinesis").create_stream(StreamName=NAME, ShardCount=1, Tags=TAGS)
+    stream = root("kinesis").describe_stream(StreamName=NAME)["StreamDescription"]
+    consumer = root("kinesis").register_stream_consumer(StreamARN=stream["StreamARN"], ConsumerName=NAME)["Consumer"]["ConsumerARN"]
+    shard = {"StreamName": NAME, "ShardId": stream["Shards"][0]["ShardId"]}
+    item, statement = {"TableName": NAME, "Key": {"id": {"S": "a"}}}, {"Statement": f"SELECT * FROM {NAME}"}
+
+    def iterator(service, place):
+        return root(service).get_shard_iterator(**place, ShardIteratorType="LATEST")["ShardIterator"]
+
+    return {
+        "s3": {"Bucket": NAME, "CopySource": f"{NAME}/source", "Delete": {"Objects": [{"Key": "k"}]}},
+        "dynamodb": {
+            "TableName": NAME, "ResourceArn": table["TableArn"], "TableArn": table["TableArn"], "BackupArn": table["TableArn"] + "/backup/1",
+            **statement, "Statements": [statement], "TransactStatements": [statement]},
+        ("dynamodb", "BatchGetItem"): {"RequestItems": {NAME: {"Keys": [item["Key"]]}}},
+        ("dynamodb", "BatchWriteItem"): {"RequestItems": {NAME: [{"DeleteRequest": {"Key": item["Key"]}}]}},
+        ("dynamodb", "TransactGetItems"): {"TransactItems": [{"Get": item}]},
+        ("dynamodb", "TransactWriteItems"): {"TransactItems": [{"Delete": item}]},
+        "dynamodbstreams": {"TableName": NAME, **changes, "ShardIterator": iterator("dynamodbstreams", changes)},
+        "kinesis": {
+            "StreamName": NAME, "StreamARN": stream["StreamARN"], "ResourceARN": stream["StreamARN"], "ConsumerARN": consumer,
+            "ShardIterator": iterator("kinesis", shard), "ChannelARN": stream["StreamARN"].replace("stream/", "channel/"),
+            "QueueARN": stream["StreamARN"].replace("stream/", "queue/")},
     }
 
 
@@ -137,6 +184,7 @@ def sweep(caller, members, is_wanted=lambda service, operation, named: True):
             continue
         shape = model.input_shape
         named = {name: value for name, value in members.get(service, {}).items() if shape and name in shape.members}
+        named |= members.get((service, operation), {})
         if is_wanted(service, operation, named):
             arguments = {**(example(shape) if shape else {}), **named}
             errors[f"{service}:{operation}"] = error_of(getattr(client, xform_name(operation)), **arguments)
@@ -144,7 +192,7 @@ def sweep(caller, members, is_wanted=lambda service, operation, named: True):
 
 
 def not_denied(errors):
-    return {operation: error for operation, error in errors.items() if not error[0].startswith(DENIALS)}
+    return {operation: error for operation, error in errors.items() if not (error[0].startswith(DENIALS) or error[1].startswith(REJECTIONS))}
 
 
 def assert_none(errors):
@@ -186,7 +234,7 @@ CALLERS = {
 @pytest.mark.parametrize("caller", CALLERS)
 def test_a_caller_without_permission_is_denied_every_operation(cluster, members, caller):
     errors = sweep(CALLERS[caller](cluster), members)
-    assert len(errors) > 700
+    assert len(errors) > 900
     assert_none(not_denied(errors))
 
 
@@ -200,6 +248,9 @@ ACTIONS = {"Invoke": "InvokeFunction", "InvokeWithResponseStream": "InvokeFuncti
 
 def is_about_resource(reference, service, operation, named):
     """Whether AWS authorizes an operation for the resource that the input names."""
+    if service in STORAGE:
+        # The reference names many of these operations differently. The others here are lists of the account.
+        return bool(named) and operation not in ("ListBackups", "ListContributorInsights")
     if service.startswith("apigateway"):
         # The resource of a mapping is its domain.
         return bool(named) and "Mapping" not in operation
@@ -232,3 +283,13 @@ def test_an_allow_by_tag_admits_every_read_of_a_tagged_resource(cluster, members
     errors = sweep(create_user(cluster, allow(Condition=HAS_TAG)), members, is_read)
     assert len(errors) > 100
     assert_none({operation: error for operation, error in errors.items() if error[0].startswith(DENIALS)})
+
+
+def test_an_operation_of_storage_needs_the_action_with_its_name(cluster, members, reference):
+    def has_action(service, operation, named):
+        return service in STORAGE and operation in reference[service.removesuffix("streams")]["privileges"]
+
+    errors = sweep(create_user(cluster), members, has_action)
+    assert len(errors) > 100
+    assert_none({name: error for name, error in errors.items()
+                 if not (f":{name.split(':')[1]} on resource".lower() in error[1].lower() or error[1].startswith(REJECTIONS))})

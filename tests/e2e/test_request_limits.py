@@ -1,8 +1,11 @@
-"""No request exhausts a gateway: each hostile one gets an error, raises the peak memory by at most 8 times its size plus 16 MB,
+"""No request exhausts a gateway or embedded storage: each hostile one gets an error, raises the peak memory by at most 8 times its size plus 16 MB,
 and takes little CPU time."""
 
+import base64
 import contextlib
+import functools
 import gzip
+import hashlib
 import http.client
 import json
 import os
@@ -14,6 +17,7 @@ import botocore.awsrequest
 import botocore.credentials
 import pytest
 from harness import until
+from principals import allow, create_user, deny
 
 MB = 1 << 20
 # The limit is one second in a release build. A debug build takes about ten times as long.
@@ -33,8 +37,15 @@ def aliases():
 
 @contextlib.contextmanager
 def bounded(cluster, size):
-    """Checks the growth of the gateway's peak memory and its CPU time, for a request of `size` bytes."""
-    process = pathlib.Path(f"/proc/{cluster.nodes('gateway')[0]['pid']}")
+    """Checks the gateway and embedded storage, for a request of `size` bytes."""
+    with bounded_process(cluster.nodes("gateway")[0]["pid"], size), bounded_process(cluster.storage_pid(), size):
+        yield
+
+
+@contextlib.contextmanager
+def bounded_process(pid, size):
+    """Checks the growth of a process's peak memory and its CPU time."""
+    process = pathlib.Path(f"/proc/{pid}")
 
     def memory():
         status = dict(line.split(":", 1) for line in (process / "status").read_text().splitlines())
@@ -54,17 +65,18 @@ def bounded(cluster, size):
     assert took <= CPU_SECONDS
 
 
-def send(cluster, service, path, headers, body):
-    """Sends a POST, signed unless `service` is None. Returns the status and the body."""
+def send(cluster, service, path, headers, body, method="POST", key=None):
+    """Sends a request, signed by the root or with `key`, unless `service` is None. Returns the status and the body."""
     info = cluster.info
     body = body.encode() if isinstance(body, str) else body
-    request = botocore.awsrequest.AWSRequest("POST", info["endpoint"] + path, data=body, headers=headers)
+    request = botocore.awsrequest.AWSRequest(method, info["endpoint"] + path, data=body, headers=headers)
     if service:
-        keys = botocore.credentials.Credentials(info["access_key_id"], info["secret_access_key"])
-        botocore.auth.SigV4Auth(keys, service, info["region"]).add_auth(request)
+        key = key or {"AccessKeyId": info["access_key_id"], "SecretAccessKey": info["secret_access_key"]}
+        keys = botocore.credentials.Credentials(key["AccessKeyId"], key["SecretAccessKey"])
+        (botocore.auth.S3SigV4Auth if service == "s3" else botocore.auth.SigV4Auth)(keys, service, info["region"]).add_auth(request)
     with contextlib.closing(http.client.HTTPConnection(urllib.parse.urlparse(info["endpoint"]).netloc, timeout=120)) as connection:
         with bounded(cluster, len(body)):
-            connection.request("POST", path, body, dict(request.headers.items()))
+            connection.request(method, path, body, dict(request.headers.items()))
             response = connection.getresponse()
             return response.status, response.read().decode(errors="replace")
 
@@ -117,7 +129,7 @@ REQUESTS = {
     "cbor_depth": (lambda: cbor(b"\x81" * 50_000), 400, "not valid CBOR"),
     "quoted_action": (lambda: (*form("sts")[:3], "Version=2011-06-15&Action=" + "<" * 5 * MB), 400, "Could not find operation"),
     "json_in_string": (lambda: target("events", "AWSEvents.TestEventPattern", {"EventPattern": '{"a":[1]}', "Event": '{"a":%s}' % dense(MB)}), 400, "not valid"),
-    "pattern_work": (lambda: event_pattern({"a": [1] * 1_300}, {"a": [0] * 200_000}), 200, "false"),
+    "pattern_work": (lambda: event_pattern({"a": [1] * 1_300}, {"a": [0] * 200_000}), 400, "too large for this pattern"),
     "dotted_names": (lambda: event_pattern({"a": [1]}, {f"{n}{'.' * 60}": 0 for n in range(5_000)}), 200, "false"),
     "template_aliases": (lambda: template(aliases()), 400, TOO_MANY),
     "template_depth": (lambda: template("- " * 20_000), 400, "too deeply"),
@@ -143,24 +155,108 @@ def test_nested_joins_fail_a_stack(cluster, name):
 
 
 def test_a_long_wildcard_and_a_long_name_are_cheap(cluster):
-    iam, info = cluster.client(service="iam"), cluster.info
-    statement = {"Effect": "Allow", "Action": "ssm:*", "Resource": f"arn:aws:ssm:*:*:*{'a?' * 900}b*"}
-    iam.create_user(UserName="wildcard")
-    iam.put_user_policy(UserName="wildcard", PolicyName="p", PolicyDocument=json.dumps({"Version": "2012-10-17", "Statement": [statement]}))
-    key = iam.create_access_key(UserName="wildcard")["AccessKey"]
+    user = create_user(cluster, allow("ssm:*", f"arn:aws:ssm:*:*:*{'a?' * 900}b*"))
+    for length in (10_000, MB):
+        status, body = send(cluster, *target("ssm", "AmazonSSM.GetParameter", {"Name": "a" * length}), key=user.credentials)
+        assert status in (400, 403) and ("AccessDenied" in body or "ValidationException" in body), body[:300]
 
-    class User:
-        nodes = cluster.nodes
 
-    User.info = {**info, "access_key_id": key["AccessKeyId"], "secret_access_key": key["SecretAccessKey"]}
-    try:
-        for length in (10_000, MB):
-            status, body = send(User, *target("ssm", "AmazonSSM.GetParameter", {"Name": "a" * length}))
-            assert status in (400, 403) and ("AccessDenied" in body or "ValidationException" in body), body[:300]
-    finally:
-        iam.delete_access_key(UserName="wildcard", AccessKeyId=key["AccessKeyId"])
-        iam.delete_user_policy(UserName="wildcard", PolicyName="p")
-        iam.delete_user(UserName="wildcard")
+STORED = "limits"
+KEY = {"id": {"S": "a"}}
+
+
+@pytest.fixture(scope="module")
+def storage(cluster):
+    """Creates a bucket, a table and a stream. Returns the id of a multipart upload."""
+    s3, db, kinesis = (cluster.client(service=one) for one in ("s3", "dynamodb", "kinesis"))
+    s3.create_bucket(Bucket=STORED)
+    db.create_table(TableName=STORED, BillingMode="PAY_PER_REQUEST", KeySchema=[{"AttributeName": "id", "KeyType": "HASH"}],
+                    AttributeDefinitions=[{"AttributeName": "id", "AttributeType": "S"}])
+    kinesis.create_stream(StreamName=STORED, ShardCount=1)
+    yield s3.create_multipart_upload(Bucket=STORED, Key="k")["UploadId"]
+    s3.delete_bucket(Bucket=STORED)
+    db.delete_table(TableName=STORED)
+    kinesis.delete_stream(StreamName=STORED)
+
+
+def dynamodb(operation, **members):
+    return target("dynamodb", f"DynamoDB_20120810.{operation}", {"TableName": STORED, **members})
+
+
+def kinesis(operation, **members):
+    return target("kinesis", f"Kinesis_20131202.{operation}", {"StreamName": STORED, **members})
+
+
+def s3(method, path, body):
+    return "s3", f"/{STORED}{path}", {"content-md5": base64.b64encode(hashlib.md5(body.encode()).digest()).decode()}, body, method
+
+
+def numbers(length):
+    return {"L": [{"N": "1"}] * length}
+
+
+def nested(value):
+    return functools.reduce(lambda inner, _: {"M": {"a": inner}}, range(30), value)
+
+
+def deletions(length):
+    return s3("POST", "?delete", "<Delete>" + "".join(f"<Object><Key>{n:a<{length}}</Key></Object>" for n in range(1_000)) + "</Delete>")
+
+
+TOO_LARGE = "Item size"
+STORAGE_REQUESTS = {
+    "item_values": (lambda: dynamodb("PutItem", Item={**KEY, "a": numbers(120_000)}), 400, TOO_LARGE),
+    "item_within_limit": (lambda: dynamodb("PutItem", Item={**KEY, "a": numbers(12_000), "b": {"S": "us-east-1"}}), 200, ""),
+    "item_attributes": (lambda: dynamodb("PutItem", Item={**KEY, **{f"{n}": {"N": "1"} for n in range(80_000)}}), 400, TOO_LARGE),
+    "item_set": (lambda: dynamodb("PutItem", Item={**KEY, "a": {"SS": [f"{n}" for n in range(90_000)]}}), 400, TOO_LARGE),
+    "item_text": (lambda: dynamodb("PutItem", Item={**KEY, "a": {"S": "a" * 9 * MB}}), 400, TOO_LARGE),
+    "nested_values": (lambda: dynamodb("PutItem", Item={**KEY, "a": nested(numbers(5_000))}), 400, TOO_LARGE),
+    "nested_text": (lambda: dynamodb("PutItem", Item={**KEY, "a": nested({"S": "a" * 2 * MB})}), 400, TOO_LARGE),
+    "conditions": (lambda: dynamodb("Query", QueryFilter={f"{n}": {"a": 0} for n in range(100_000)}), 400, TOO_LARGE),
+    "copies": (lambda: dynamodb("UpdateItem", Key=KEY, UpdateExpression="SET " + ",".join(f"a{n}=:v" for n in range(290)),
+                                ExpressionAttributeValues={":v": {"S": "a" * 300_000}}), 400, TOO_LARGE),
+    "record_values": (lambda: kinesis("PutRecords", Records=[{"": 0}] * 100_000), 400, TOO_MANY),
+    "records": (lambda: kinesis("PutRecords", Records=[{"PartitionKey": "k", "Data": "AAAA" * 2_500}] * 500), 200, "SequenceNumber"),
+    "record_data": (lambda: kinesis("PutRecord", PartitionKey="k", Data="AAAA" * 2 * MB), 400, "Exception"),
+    "deletions": (lambda: deletions(1_000), 200, "Deleted"),
+    "rules": (lambda: s3("PUT", "?lifecycle", "<LifecycleConfiguration>" + "<Rule><Status/></Rule>" * 39_000 + "</LifecycleConfiguration>"), 400, "Error"),
+    "tags": (lambda: s3("PUT", "?tagging", "<Tagging><TagSet>" + "<Tag/>" * 119_000 + "</TagSet></Tagging>"), 400, "Error"),
+    "elements": (lambda: s3("PUT", "?cors", "<CORSConfiguration>" + "<a/>" * 2 * MB + "</CORSConfiguration>"), 400, "Error"),
+}
+
+
+@pytest.mark.parametrize("case", STORAGE_REQUESTS)
+def test_a_hostile_request_to_storage_is_cheap(cluster, storage, case):
+    request, status, text = STORAGE_REQUESTS[case]
+    response = send(cluster, *request())
+    assert response[0] == status and text in response[1], (response[0], response[1][:300])
+
+
+def test_a_long_list_of_parts_is_cheap(cluster, storage):
+    body = "<CompleteMultipartUpload>" + "<Part/>" * 119_000 + "</CompleteMultipartUpload>"
+    assert "<Error>" in send(cluster, *s3("POST", f"/k?uploadId={storage}", body))[1]
+
+
+def test_the_work_of_policies_for_many_resources_is_limited(cluster, storage):
+    wildcards = [f"arn:aws:s3:::*{'a?' * 150}{n}b*" for n in range(4)]
+    user = create_user(cluster, allow(), deny("s3:*", wildcards))
+    status, body = send(cluster, *deletions(1_000), key=user.credentials)
+    assert status == 400 and "too large for the caller's policies" in body, body[:300]
+    assert send(cluster, *deletions(20), key=user.credentials)[0] == 200
+    names = {"ForAnyValue:StringEquals": {"dynamodb:Attributes": [f"x{n}" for n in range(200)]}}
+    user = create_user(cluster, allow(), deny("dynamodb:*", Condition=names))
+    put = {"Put": {"TableName": STORED, "Item": {**KEY, **{f"{n}": {"N": "1"} for n in range(900)}}}}
+    status, body = send(cluster, *dynamodb("TransactWriteItems", TransactItems=[put] * 50), key=user.credentials)
+    assert status == 400 and "too large for the caller's policies" in body, body[:300]
+
+
+def test_a_rule_that_cannot_be_evaluated_counts_a_failure(cluster, name):
+    events = cluster.client(service="events")
+    events.put_rule(Name=name, EventPattern=json.dumps({"source": [name], "detail": {"a": [1] * 500}}))
+    events.put_events(Entries=[{"Source": name, "DetailType": "t", "Detail": json.dumps({"a": [0] * 10_000})}])
+    failures = {"Namespace": "AWS/Events", "MetricName": "FailedInvocations", "Dimensions": [{"Name": "RuleName", "Value": name}]}
+    until(lambda: cluster.client(service="cloudwatch").list_metrics(**failures)["Metrics"], "the failure is counted", every=0.5)
+    events.delete_rule(Name=name)
 
 
 def chain(length, link):
