@@ -220,6 +220,7 @@ STORAGE_REQUESTS = {
     "record_data": (lambda: kinesis("PutRecord", PartitionKey="k", Data="AAAA" * 2 * MB), 400, "Exception"),
     "deletions": (lambda: deletions(1_000), 200, "Deleted"),
     "rules": (lambda: s3("PUT", "?lifecycle", "<LifecycleConfiguration>" + "<Rule><Status/></Rule>" * 39_000 + "</LifecycleConfiguration>"), 400, "Error"),
+    "rules_within_limit": (lambda: s3("PUT", "?lifecycle", "<LifecycleConfiguration>" + "<Rule><Status/></Rule>" * 10_000 + "</LifecycleConfiguration>"), 400, "Error"),
     "tags": (lambda: s3("PUT", "?tagging", "<Tagging><TagSet>" + "<Tag/>" * 119_000 + "</TagSet></Tagging>"), 400, "Error"),
     "elements": (lambda: s3("PUT", "?cors", "<CORSConfiguration>" + "<a/>" * 2 * MB + "</CORSConfiguration>"), 400, "Error"),
 }

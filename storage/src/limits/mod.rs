@@ -5,6 +5,7 @@
 mod memory;
 
 use std::cell::Cell;
+use std::collections::BTreeMap;
 use std::fmt;
 
 use serde::Deserializer;
@@ -17,6 +18,8 @@ pub const STACK_BYTES: usize = 64 << 20;
 /// The largest XML document: 10,000 parts with their checksums, or 1,000 long keys.
 pub const XML_MAX_BYTES: usize = 8 << 20;
 const XML_TAGS_MAX: usize = 120_000;
+/// The most elements with one name: the parts of an upload. An empty one takes up to 700 bytes.
+const XML_REPEATS_MAX: usize = 10_000;
 
 /// The most values in a JSON document.
 const VALUES_MAX: usize = 1 << 18;
@@ -98,11 +101,22 @@ fn check_json(body: &[u8], values_max: usize) -> Result<Footprint, LimitError> {
 /// # Errors
 /// The document is too long, or has too many elements.
 pub fn check_xml(body: &[u8]) -> Result<(), LimitError> {
-    let tags = body.iter().filter(|byte| **byte == b'<');
-    match body.len() <= XML_MAX_BYTES && tags.count() <= XML_TAGS_MAX {
-        true => Ok(()),
-        false => Err(LimitError::Document("The document is too large".to_owned())),
+    let too_large = || Err(LimitError::Document("The document is too large".to_owned()));
+    if body.len() > XML_MAX_BYTES {
+        return too_large();
     }
+    let mut counts: BTreeMap<&[u8], usize> = BTreeMap::new();
+    for (number, tag) in body.split(|byte| *byte == b'<').enumerate() {
+        let mut words = tag.split(|byte| !byte.is_ascii_alphanumeric());
+        let name = words.next().unwrap_or_default();
+        let count = counts.entry(name).or_default();
+        // An end tag has an empty name here.
+        *count += usize::from(!name.is_empty());
+        if number > XML_TAGS_MAX || *count > XML_REPEATS_MAX {
+            return too_large();
+        }
+    }
+    Ok(())
 }
 
 /// Checks an expression. `member` is its name in the request, such as `FilterExpression`.
@@ -366,6 +380,8 @@ mod tests {
         let wide = format!("[{}0]", "0,".repeat(VALUES_MAX));
         assert!(check_request(deep.as_bytes()).is_err());
         assert!(check_request(wide.as_bytes()).is_err());
-        assert!(check_xml("<Part/>".repeat(200_000).as_bytes()).is_err());
+        assert!(check_xml("<Part/>".repeat(10_001).as_bytes()).is_err());
+        let part = "<Part><ETag>a</ETag><PartNumber>1</PartNumber></Part>";
+        assert_eq!(check_xml(part.repeat(10_000).as_bytes()), Ok(()));
     }
 }
