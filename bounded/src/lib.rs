@@ -9,6 +9,7 @@
 //! - [`schema`] bounds the work of a JSON Schema validator.
 //! - [`Allowance`] counts the memory or work of an evaluator.
 
+pub mod java;
 pub mod json;
 pub mod regex;
 pub mod schema;

@@ -36,9 +36,7 @@ impl Regex {
     /// The pattern is invalid or too large, or has look-around or back references.
     pub fn new(pattern: &str) -> Result<Self, Error> {
         let too_large = Error::CompiledTooBig(COMPILED_MAX_BYTES);
-        if pattern.len() > PATTERN_MAX_BYTES || has_too_many_classes(pattern) {
-            return Err(too_large);
-        }
+        check_size(pattern)?;
         let pattern = ascii_classes(pattern);
         let tree = regex_syntax::parse(&pattern);
         let tree = tree.map_err(|error| Error::Syntax(error.to_string()))?;
@@ -104,6 +102,14 @@ impl Regex {
     }
 }
 
+/// Rejects a pattern whose parsing alone would take too much time or memory.
+pub(crate) fn check_size(pattern: &str) -> Result<(), Error> {
+    if pattern.len() > PATTERN_MAX_BYTES || has_too_many_classes(pattern) {
+        return Err(Error::CompiledTooBig(COMPILED_MAX_BYTES));
+    }
+    Ok(())
+}
+
 fn has_too_many_classes(pattern: &str) -> bool {
     let count = |marks: &[&str]| -> usize {
         let counts = marks.iter().map(|mark| pattern.matches(mark).count());
@@ -149,7 +155,7 @@ fn has_optional_loop(tree: &Hir, is_optional: bool) -> bool {
 }
 
 /// Replaces `\d`, `\s`, `\w` and their complements by ASCII classes.
-fn ascii_classes(pattern: &str) -> String {
+pub(crate) fn ascii_classes(pattern: &str) -> String {
     let mut out = String::with_capacity(pattern.len());
     let mut characters = pattern.chars();
     while let Some(c) = characters.next() {

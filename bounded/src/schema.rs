@@ -5,10 +5,11 @@
 //! could visit, and stops at a limit.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use serde_json::{Map, Value};
 
-use crate::regex::Regex;
+use crate::java::JavaRegex;
 use crate::{Allowance, LimitExceeded, json};
 
 /// The most levels of a schema with its references, and of a validation.
@@ -25,8 +26,7 @@ const POSITIONS_MAX: usize = 20_000;
 #[derive(Debug)]
 pub struct Schema {
     root: Value,
-    /// The steps of each pattern for one byte of text.
-    patterns: BTreeMap<String, usize>,
+    patterns: BTreeMap<String, Arc<JavaRegex>>,
 }
 
 impl Schema {
@@ -49,6 +49,12 @@ impl Schema {
     #[must_use]
     pub fn root(&self) -> &Value {
         &self.root
+    }
+
+    /// Returns the compiled patterns by their source.
+    #[must_use]
+    pub fn patterns(&self) -> &BTreeMap<String, Arc<JavaRegex>> {
+        &self.patterns
     }
 
     /// Checks that the validation of a value stays within the limits.
@@ -75,8 +81,14 @@ impl Schema {
         }
         let visit = |schema: &Value, value: &Value| self.visit(schema, value, depth + 1, work);
         let search = |pattern: &str, text: &str| {
-            let weight = self.patterns.get(pattern).ok_or(LimitExceeded)?;
-            work.spend(1 + (weight.saturating_mul(text.len()) + pattern.len()) / STEP_BYTES)
+            let regex = self.patterns.get(pattern).ok_or(LimitExceeded)?;
+            work.spend(1 + (regex.work(text.len()) + pattern.len()) / STEP_BYTES)?;
+            if regex.backtracks() {
+                let mut search = regex.search(text);
+                search.next_match()?;
+                work.spend(search.steps() / 4)?;
+            }
+            Ok(())
         };
         if let Some(Value::String(reference)) = keywords.get("$ref") {
             work.spend(2 + reference.len() / STEP_BYTES)?;
@@ -143,7 +155,7 @@ struct Survey<'s> {
     root: &'s Value,
     /// The levels below each reference. A reference in progress has none, which ends a cycle.
     heights: BTreeMap<&'s str, usize>,
-    patterns: BTreeMap<String, usize>,
+    patterns: BTreeMap<String, Arc<JavaRegex>>,
     work: Allowance,
 }
 
@@ -193,9 +205,9 @@ impl<'s> Survey<'s> {
         if self.patterns.contains_key(pattern) {
             return Ok(());
         }
-        let weight = Regex::new(pattern).map_err(|_| LimitExceeded)?.work(0);
-        self.patterns.insert(pattern.to_owned(), weight);
-        let positions: usize = self.patterns.values().sum();
+        let regex = JavaRegex::new(pattern).map_err(|_| LimitExceeded)?;
+        self.patterns.insert(pattern.to_owned(), Arc::new(regex));
+        let positions: usize = self.patterns.values().map(|regex| regex.work(0)).sum();
         match self.patterns.len() <= PATTERNS_MAX && positions <= POSITIONS_MAX {
             true => Ok(()),
             false => Err(LimitExceeded),

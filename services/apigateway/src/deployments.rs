@@ -72,7 +72,7 @@ fn check(definition: &Definition) -> Result<(), Error> {
     }
     match methods.any(|(_, _, method)| !method.contains_key("methodIntegration")) {
         true => Err(bad("No integration defined for method")),
-        false => Ok(()),
+        false => crate::front::check_patterns(definition).map_err(bad),
     }
 }
 

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use hearth_core::bounded::regex::Regex;
+use hearth_core::bounded::java::JavaRegex;
 use hearth_kit::Error;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -155,10 +155,12 @@ fn check(name: &str, kind: &str, rules: &Value, value: &str) -> Result<(), Error
         }
     }
     if let Some(pattern) = rule("AllowedPattern").and_then(Value::as_str) {
-        // A pattern with look-around cannot be checked. The service checks the value anyway.
-        let pattern = Regex::new(&format!("^(?:{pattern})$"));
-        if pattern.is_ok_and(|pattern| !items.iter().all(|item| pattern.is_match(item))) {
-            let pattern = rule("AllowedPattern").map(text).unwrap_or_default();
+        let Ok(regex) = JavaRegex::whole(pattern) else {
+            return refused(format!(
+                "Parameter '{name}' has an invalid AllowedPattern: {pattern}"
+            ));
+        };
+        if !items.iter().all(|item| regex.is_match(item) == Ok(true)) {
             return refused(format!("Parameter '{name}' must match pattern {pattern}"));
         }
     }

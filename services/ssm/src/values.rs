@@ -1,7 +1,7 @@
 //! Rules of the values that parameters can have.
 
 use crate::model::codes;
-use hearth_core::bounded::regex::Regex;
+use hearth_core::bounded::java::JavaRegex;
 use hearth_kit::Error;
 
 use crate::invalid;
@@ -76,20 +76,11 @@ pub(crate) fn tier(
 
 /// Refuses a value that does not match the parameter's pattern as a whole.
 pub(crate) fn check_pattern(pattern: &str, value: &str) -> Result<(), Error> {
-    // The pattern alone comes first: `a)(b` is valid only between other parentheses.
-    let whole = format!(r"\A(?:{pattern})\z");
-    let compiled = Regex::new(pattern).and_then(|_| Regex::new(&whole));
-    let compiled = compiled.map_err(|error| {
-        let mut text = "The syntax of the allowedPattern parameter is invalid.".to_owned();
-        if ["(?=", "(?!", "(?<=", "(?<!", "(?>"]
-            .iter()
-            .any(|group| pattern.contains(group))
-        {
-            text += " Hearth does not support look-around and atomic groups.";
-        }
+    let compiled = JavaRegex::whole(pattern).map_err(|error| {
+        let text = "The syntax of the allowedPattern parameter is invalid.";
         Error::new(codes::INVALID_ALLOWED_PATTERN, text).with_source(error)
     })?;
-    if compiled.is_match(value) {
+    if compiled.is_match(value) == Ok(true) {
         return Ok(());
     }
     let text = format!("Parameter value, cannot be validated against allowedPattern: {pattern}");
@@ -201,7 +192,7 @@ mod tests {
 
     #[test]
     fn patterns_match_whole_values() {
-        for (pattern, value) in [(r"\d{1,4}", "1000"), ("a|ab", "ab"), ("^a.*$", "abc")] {
+        for (pattern, value) in [(r"\d{1,4}", "1000"), ("a|ab", "ab"), ("^(?=a).*$", "abc")] {
             assert!(check_pattern(pattern, value).is_ok(), "{pattern}");
         }
         let mismatch = check_pattern(r"\d{1,4}", "10,000").unwrap_err();
@@ -210,11 +201,9 @@ mod tests {
             mismatch.message(),
             r"Parameter value, cannot be validated against allowedPattern: \d{1,4}"
         );
-        for pattern in ["(", "a)(b", "^(?=a).*$", r"(\w{1000}){1000}"] {
+        for pattern in ["(", "a)(b", r"(\w{1000}){1000}"] {
             let refused = check_pattern(pattern, "a").unwrap_err();
             assert_eq!(refused.code(), codes::INVALID_ALLOWED_PATTERN);
-            let says_why = refused.message().contains("look-around");
-            assert_eq!(says_why, pattern.contains("(?="));
         }
     }
 

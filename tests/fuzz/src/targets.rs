@@ -212,6 +212,20 @@ pub(crate) fn regex(input: &[u8]) {
     if let Ok(regex) = bounded::regex::Regex::new(&pattern) {
         assert_eq!(regex.is_match(&text), regex.captures(&text).is_some());
     }
+    if let Ok(regex) = bounded::java::JavaRegex::new(&pattern) {
+        let mut search = regex.search(&text);
+        while let Ok(Some((_, groups))) = search.next_match() {
+            assert!(
+                groups
+                    .into_iter()
+                    .flatten()
+                    .all(|group| text.get(group).is_some())
+            );
+            if regex.may_rescan() {
+                break;
+            }
+        }
+    }
 }
 
 /// Fields: schema, value.

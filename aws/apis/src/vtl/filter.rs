@@ -204,10 +204,7 @@ pub(super) fn holds(
         Filter::Not(filter) => holds(heap, filter, root, here).map(|holds| !holds),
         Filter::Has(operand) => Ok(value(heap, operand, root, here)?.is_some()),
         Filter::Matches(operand, pattern) => Ok(match value(heap, operand, root, here)? {
-            Some(Value::Text(text)) => heap
-                .pattern(pattern, &text)?
-                .searcher(&text)?
-                .is_match(&text),
+            Some(Value::Text(text)) => super::strings::has_match(heap, pattern, &text)?,
             _ => false,
         }),
         Filter::Compare(left, comparison, right) => {

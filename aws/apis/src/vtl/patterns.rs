@@ -1,11 +1,9 @@
-//! Java's regular expressions, run by a library that needs linear time.
-//!
-//! Look-around and back references have no linear time, so they are refused.
+//! The regular expressions of one rendering, compiled once and charged to its limits.
 
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use hearth_core::bounded::regex::Regex;
+use hearth_core::bounded::java::JavaRegex;
 
 use super::Fault;
 use super::memory::Memory;
@@ -19,7 +17,7 @@ const POSITION_BYTES: usize = 2 << 10;
 
 /// The patterns that a rendering has used.
 #[derive(Debug, Default)]
-pub(super) struct Patterns(HashMap<String, Arc<Regex>>);
+pub(super) struct Patterns(HashMap<String, Arc<JavaRegex>>);
 
 impl Patterns {
     /// Returns the pattern, and the work for using it on a text of a length.
@@ -28,13 +26,13 @@ impl Patterns {
         java: &str,
         length: usize,
         memory: &Memory,
-    ) -> Result<(Arc<Regex>, usize), Fault> {
-        let work = |pattern: &Regex| 1 + java.len() / 8 + pattern.work(length) / 8;
+    ) -> Result<(Arc<JavaRegex>, usize), Fault> {
+        let work = |pattern: &JavaRegex| 1 + java.len() / 8 + pattern.work(length) / 8;
         if let Some(pattern) = self.0.get(java) {
             return Ok((Arc::clone(pattern), work(pattern)));
         }
         let message = |_| Fault::new(format!("The pattern {java} is not supported"));
-        let pattern = Arc::new(Regex::new(java).map_err(message)?);
+        let pattern = Arc::new(JavaRegex::new(java).map_err(message)?);
         let positions = pattern.work(0) + java.len() / 8;
         memory.reserve(PATTERN_BYTES + (positions * POSITION_BYTES).min(2 << 20))?;
         self.0.insert(java.to_owned(), Arc::clone(&pattern));

@@ -1,8 +1,9 @@
 //! The methods of Java's strings. Positions and lengths count units of UTF-16, as in Java.
 
+use std::ops::Range;
 use std::sync::Arc;
 
-use hearth_core::bounded::regex::Regex;
+use hearth_core::bounded::java::{Groups, JavaRegex, Search};
 
 use super::Fault;
 use super::value::{Heap, Value};
@@ -31,8 +32,7 @@ pub(super) fn call(
         ("split", [Value::Text(pattern)]) => split(heap, text, pattern, 0),
         ("split", [Value::Text(pattern), Value::Int(limit)]) => split(heap, text, pattern, *limit),
         ("matches", [Value::Text(pattern)]) => {
-            let pattern = heap.pattern(&format!("^(?:{pattern})$"), text)?;
-            Ok(Value::Bool(pattern.searcher(text)?.is_match(text)))
+            has_match(heap, &format!("^(?:{pattern})$"), text).map(Value::Bool)
         }
         ("join", [Value::Text(separator), Value::List(list)]) => {
             let items = heap[*list].items.clone();
@@ -125,16 +125,14 @@ fn replace(
     let pattern = heap.pattern(pattern, text)?;
     let mut out = String::new();
     let mut end = 0;
-    for found in pattern
-        .searcher(text)?
-        .captures_iter(text)
-        .take(matches_max)
-    {
-        let whole = found.get_match();
-        spend_search(heap, &pattern, text.len() - whole.end())?;
+    let mut search = pattern.search(text);
+    for _ in 0..matches_max {
+        let Some((whole, groups)) = next_match(heap, &pattern, &mut search)? else {
+            break;
+        };
         heap.grow(&out, new.len() + whole.len())?;
-        out.push_str(&text[end..whole.start()]);
-        end = whole.end();
+        out.push_str(&text[end..whole.start]);
+        end = whole.end;
         let mut characters = new.chars().peekable();
         while let Some(c) = characters.next() {
             match c {
@@ -142,9 +140,9 @@ fn replace(
                 '$' => {
                     let group = characters.next().and_then(|c| c.to_digit(10));
                     let group = group.and_then(|group| usize::try_from(group).ok());
-                    let group = group.filter(|group| *group < found.len());
+                    let group = group.and_then(|group| groups.get(group));
                     let group = group.ok_or_else(|| Fault::new("Illegal group reference"))?;
-                    let text = found.get(group).map_or("", |found| found.as_str());
+                    let text = group.clone().map_or("", |range| &text[range]);
                     heap.grow(&out, text.len())?;
                     out.push_str(text);
                 }
@@ -156,10 +154,27 @@ fn replace(
     Ok(out)
 }
 
-/// Counts the work for one of many searches, after whose match `rest` bytes remain.
-fn spend_search(heap: &Heap, pattern: &Regex, rest: usize) -> Result<(), Fault> {
-    let rescanned = if pattern.may_rescan() { rest / 32 } else { 0 };
-    heap.spend(2 + rescanned)
+/// Whether a text has a match of a pattern.
+pub(super) fn has_match(heap: &mut Heap, pattern: &str, text: &str) -> Result<bool, Fault> {
+    let pattern = heap.pattern(pattern, text)?;
+    Ok(next_match(heap, &pattern, &mut pattern.search(text))?.is_some())
+}
+
+/// Returns the next match of a search, and counts its work.
+fn next_match(
+    heap: &Heap,
+    pattern: &JavaRegex,
+    search: &mut Search<'_>,
+) -> Result<Option<(Range<usize>, Groups)>, Fault> {
+    let before = search.steps();
+    let found = search.next_match()?;
+    let rescanned = if pattern.may_rescan() {
+        search.remaining() / 32
+    } else {
+        0
+    };
+    heap.spend(2 + rescanned + (search.steps() - before) / 4)?;
+    Ok(found)
 }
 
 /// Splits a text. Without a limit, empty parts at the end are left out.
@@ -168,17 +183,17 @@ fn split(heap: &mut Heap, text: &str, pattern: &str, limit: i128) -> Result<Valu
     let parts_max = usize::try_from(limit).ok().filter(|limit| *limit > 0);
     let mut parts = Vec::new();
     let mut start = 0;
-    for found in pattern.searcher(text)?.find_iter(text) {
-        spend_search(heap, &pattern, text.len() - found.end())?;
+    let mut search = pattern.search(text);
+    while let Some((found, _)) = next_match(heap, &pattern, &mut search)? {
         if parts_max.is_some_and(|max| parts.len() + 1 >= max) {
             break;
         }
-        if found.end() == 0 || (found.is_empty() && found.start() == text.len()) {
+        if found.end == 0 || (found.is_empty() && found.start == text.len()) {
             continue;
         }
         heap.memory.check(parts.len() * 2 * size_of::<Value>())?;
-        parts.push(heap.new_text(&text[start..found.start()])?);
-        start = found.end();
+        parts.push(heap.new_text(&text[start..found.start])?);
+        start = found.end;
     }
     parts.push(heap.new_text(&text[start..])?);
     let is_blank = |part: &Value| matches!(part, Value::Text(part) if part.is_empty());

@@ -8,7 +8,7 @@ use std::fmt::Write;
 use std::ops::{Index, IndexMut};
 use std::sync::Arc;
 
-use hearth_core::bounded::regex::Regex;
+use hearth_core::bounded::java::JavaRegex;
 use indexmap::IndexMap;
 
 use super::memory::Memory;
@@ -180,7 +180,7 @@ impl Heap {
     }
 
     /// Returns a regular expression for use on a text.
-    pub(super) fn pattern(&mut self, java: &str, text: &str) -> Result<Arc<Regex>, Fault> {
+    pub(super) fn pattern(&mut self, java: &str, text: &str) -> Result<Arc<JavaRegex>, Fault> {
         let (pattern, work) = self.patterns.get(java, text.len(), &self.memory)?;
         self.spend(work)?;
         Ok(pattern)

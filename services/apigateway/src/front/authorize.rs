@@ -9,7 +9,7 @@ use hearth_aws_apis::authorization::{INVOKE, verify_signature};
 use hearth_aws_apis::jwt::{self, Keys, Refused, Wanted};
 use hearth_aws_protocol::codes as shared;
 use hearth_core::Arn;
-use hearth_core::bounded::regex::Regex;
+use hearth_core::bounded::java::JavaRegex;
 use hearth_core::policy::Said;
 use hearth_kit::Error;
 use serde_json::{Map, Value, json};
@@ -122,7 +122,7 @@ fn matches(authorizer: &Entity, text: &str) -> bool {
     let pattern = authorizer.text("identityValidationExpression");
     let pattern = pattern.filter(|pattern| !pattern.is_empty());
     pattern.is_none_or(|pattern| {
-        Regex::new(&format!("^(?:{pattern})$")).is_ok_and(|pattern| pattern.is_match(text))
+        JavaRegex::whole(pattern).is_ok_and(|pattern| pattern.is_match(text) == Ok(true))
     })
 }
 

@@ -273,11 +273,10 @@ fn override_headers(headers: &mut HeaderMap, values: Vec<(String, Vec<String>)>)
 fn choose<'a>(responses: &'a [Mapped], received: &Received) -> Option<&'a Mapped> {
     let status = received.status.to_string();
     let text = received.selected_by.as_deref().unwrap_or(&status);
-    for mapped in responses {
-        if let Some(pattern) = &mapped.pattern
-            && pattern.searcher(text).ok()?.is_match(text)
-        {
-            return Some(mapped);
+    for response in responses {
+        // A search beyond its limit must not select the default, which usually is a success.
+        if let Some(pattern) = &response.pattern && pattern.is_match(text).ok()? {
+            return Some(response);
         }
     }
     responses.iter().find(|mapped| mapped.pattern.is_none())

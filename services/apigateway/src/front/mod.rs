@@ -53,6 +53,7 @@ use crate::snapshot::Snapshot;
 
 pub(crate) use cache::Answers;
 pub(crate) use decision::Decisions;
+pub(crate) use program::check_patterns;
 pub(crate) use trial::test_invoke_method;
 pub(crate) use usage::Meters;
 

@@ -5,13 +5,15 @@ use std::sync::Arc;
 
 use hearth_aws_apis::mapping::Mapping;
 use hearth_aws_apis::vtl::Template;
-use hearth_core::bounded::regex::Regex;
+use hearth_core::bounded::java::JavaRegex;
+use hearth_core::bounded::regex;
 use hearth_core::policy::Policy;
 use serde_json::{Map, Value};
 
 use super::binary::MediaTypes;
 use super::routes::Routes;
 use super::schema::Schemas;
+use crate::definition::Definition;
 use crate::entity::Entity;
 use crate::integrations::{STREAM_MAX_MS, TIMEOUT_MAX_MS};
 use crate::snapshot::Snapshot;
@@ -83,7 +85,7 @@ pub(super) struct Integration {
 pub(super) struct Mapped {
     pub(super) status: u16,
     /// The pattern of the endpoint's status or error. The default response has none.
-    pub(super) pattern: Option<Regex>,
+    pub(super) pattern: Option<JavaRegex>,
     pub(super) parameters: Vec<Mapping>,
     pub(super) templates: Templates,
     pub(super) content_handling: Option<String>,
@@ -170,11 +172,9 @@ impl Mapped {
         let pattern = shown
             .text("selectionPattern")
             .filter(|pattern| !pattern.is_empty());
-        // The pattern must match the whole text. One that cannot be read matches nothing.
-        let pattern = pattern.map(|pattern| {
-            let whole = Regex::new(&format!("^(?s:{pattern})$"));
-            whole.unwrap_or_else(|_| Regex::new("[^\\s\\S]").expect("an empty class is a pattern"))
-        });
+        // A deployment of an earlier release may have an invalid pattern, which matches nothing.
+        let nothing = |_| JavaRegex::new("[^\\s\\S]").expect("an empty class is a pattern");
+        let pattern = pattern.map(|pattern| selection_pattern(pattern).unwrap_or_else(nothing));
         Self {
             status: shown
                 .text("statusCode")
@@ -185,6 +185,59 @@ impl Mapped {
             templates: templates(shown.map("responseTemplates")),
             content_handling: shown.text("contentHandling").map(str::to_owned),
         }
+    }
+}
+
+fn selection_pattern(pattern: &str) -> Result<JavaRegex, regex::Error> {
+    JavaRegex::whole(&format!("(?s){pattern}"))
+}
+
+/// Checks that all patterns and models of an API can be compiled.
+///
+/// # Errors
+/// The message for the client, which names the first invalid one.
+pub(crate) fn check_patterns(definition: &Definition) -> Result<(), String> {
+    let methods = definition
+        .resources
+        .values()
+        .flat_map(|one| one.methods.values());
+    let responses = methods.filter_map(|method| {
+        method
+            .map("methodIntegration")?
+            .get("integrationResponses")?
+            .as_object()
+    });
+    for response in responses.flat_map(Map::values) {
+        if let Some(pattern) = response["selectionPattern"].as_str() {
+            selection_pattern(pattern)
+                .map_err(|_| format!("Invalid selection pattern specified: {pattern}"))?;
+        }
+    }
+    for authorizer in definition.authorizers.values() {
+        if let Some(pattern) = authorizer.text("identityValidationExpression") {
+            JavaRegex::whole(pattern).map_err(|_| {
+                format!("Invalid identity validation expression specified: {pattern}")
+            })?;
+        }
+    }
+    let schemas = Schemas::new(&definition.models);
+    let methods = definition
+        .resources
+        .values()
+        .flat_map(|one| one.methods.values());
+    let validated = methods.filter(|method| {
+        let validator = method
+            .text("requestValidatorId")
+            .and_then(|id| definition.validators.get(id));
+        validator.is_some_and(|validator| validator.is("validateRequestBody"))
+    });
+    let models = validated.filter_map(|method| method.map("requestModels"));
+    let mut models = models.flat_map(Map::values).filter_map(Value::as_str);
+    match models.find(|model| schemas.validator(model).is_none()) {
+        Some(model) => Err(format!(
+            "Invalid model specified: {model} has a pattern or a reference that cannot be compiled"
+        )),
+        None => Ok(()),
     }
 }
 

@@ -1,10 +1,11 @@
 //! The check of a request's body by a model.
 
 use std::collections::BTreeMap;
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 
+use hearth_core::bounded::java::JavaRegex;
 use hearth_core::bounded::schema::Schema;
-use jsonschema::{Draft, PatternOptions, Validator};
+use jsonschema::{Draft, Keyword, PatternOptions, ValidationError, Validator};
 use serde_json::{Map, Value};
 
 use crate::entity::Entity;
@@ -22,7 +23,7 @@ impl Schemas {
     pub(super) fn new(models: &BTreeMap<String, Entity>) -> Self {
         let read = models.iter().filter_map(|(name, model)| {
             let mut schema: Value = hearth_core::json::from_str(model.text("schema")?).ok()?;
-            refer(&mut schema);
+            refer(name, &mut schema);
             Some((name.clone(), schema))
         });
         let definitions: Map<String, Value> = read.collect();
@@ -38,50 +39,78 @@ impl Schemas {
     /// Whether a body is as a model says. A model that cannot be read allows nothing, and a
     /// body whose validation would exceed the limits is rejected.
     pub(super) fn allow(&self, model: &str, body: &Value) -> bool {
-        let validator = self.validators.get(model);
-        let validator = validator.map(|made| made.get_or_init(|| self.validator(model)));
-        validator
-            .and_then(Option::as_ref)
-            .is_some_and(|(schema, made)| schema.check_work(body).is_ok() && made.is_valid(body))
+        self.validator(model).is_some_and(|(schema, validator)| {
+            schema.check_work(body).is_ok() && validator.is_valid(body)
+        })
     }
 
-    fn validator(&self, model: &str) -> Option<(Schema, Validator)> {
-        let mut schema = self.definitions.get(model)?.clone();
-        // Beside a reference other members have no effect, so that it gets a level of its own.
-        if schema.get("$ref").is_some() {
-            schema = serde_json::json!({ "allOf": [schema] });
-        }
-        schema
-            .as_object_mut()?
-            .insert("definitions".to_owned(), self.definitions.clone());
-        // API Gateway's models are in "JSON schema draft 4". Patterns take linear time.
-        let options = jsonschema::options();
-        let options = options.with_draft(Draft::Draft4);
-        let options = options.with_pattern_options(PatternOptions::regex());
-        let schema = Schema::new(schema).ok()?;
+    /// Returns the validator of a model, or `None` if the model cannot be compiled.
+    pub(super) fn validator(&self, model: &str) -> Option<&(Schema, Validator)> {
+        self.validators
+            .get(model)?
+            .get_or_init(|| self.compile(model))
+            .as_ref()
+    }
+
+    fn compile(&self, model: &str) -> Option<(Schema, Validator)> {
+        let root = serde_json::json!({
+            "allOf": [{ "$ref": format!("#/definitions/{model}") }],
+            "definitions": self.definitions,
+        });
+        let schema = Schema::new(root).ok()?;
+        let patterns = schema.patterns().clone();
+        // API Gateway's models are in "JSON schema draft 4". The names in `patternProperties` are
+        // matched by the library, in linear time.
+        let options = jsonschema::options()
+            .with_draft(Draft::Draft4)
+            .with_pattern_options(PatternOptions::regex())
+            .with_keyword("pattern", move |_, source, _| {
+                let regex = source.as_str().and_then(|source| patterns.get(source));
+                let regex = regex.ok_or_else(|| ValidationError::custom("invalid pattern"))?;
+                Ok(Box::new(PatternKeyword(Arc::clone(regex))))
+            });
         let validator = options.build(schema.root()).ok()?;
         Some((schema, validator))
     }
 }
 
-/// Makes references to other models references within one document.
-fn refer(schema: &mut Value) {
+/// The keyword `pattern` with Java's syntax.
+struct PatternKeyword(Arc<JavaRegex>);
+
+impl<'i> Keyword<'i> for PatternKeyword {
+    fn validate(&self, instance: &'i Value) -> Result<(), ValidationError<'i>> {
+        let error = || ValidationError::custom("the text does not match the pattern");
+        self.is_valid(instance).then_some(()).ok_or_else(error)
+    }
+
+    fn is_valid(&self, instance: &'i Value) -> bool {
+        instance
+            .as_str()
+            .is_none_or(|text| self.0.is_match(text) == Ok(true))
+    }
+}
+
+/// Rewrites the references of a model for the document that has all models under `definitions`.
+fn refer(model: &str, schema: &mut Value) {
     match schema {
         Value::Object(members) => {
-            // The definitions of all models are in one place, where addresses have no base.
+            // An id would change the base of the references below it.
             members
                 .retain(|name, value| !(value.is_string() && (name == "$schema" || name == "id")));
             for (name, value) in members {
                 match value {
-                    Value::String(to) if name == "$ref" && to.contains("/models/") => {
-                        let model = to.rsplit('/').next().unwrap_or_default();
-                        *to = format!("#/definitions/{model}");
+                    Value::String(to) if name == "$ref" => {
+                        let (url, pointer) = to.split_once('#').unwrap_or((to, ""));
+                        let own = url.is_empty().then_some(model);
+                        if let Some(model) = own.or_else(|| Some(url.rsplit_once("/models/")?.1)) {
+                            *to = format!("#/definitions/{model}{pointer}");
+                        }
                     }
-                    other => refer(other),
+                    other => refer(model, other),
                 }
             }
         }
-        Value::Array(all) => all.iter_mut().for_each(refer),
+        Value::Array(all) => all.iter_mut().for_each(|item| refer(model, item)),
         _ => {}
     }
 }
@@ -107,7 +136,17 @@ mod tests {
             "items": { "$ref": "https://apigateway.amazonaws.com/restapis/a/models/Pet" },
         });
         let model = |schema: Value| Entity::from(json!({ "schema": schema.to_string() }));
-        let models = [("Pet", model(pet)), ("Pets", model(pets))];
+        let login = json!({
+            "definitions": { "secret": { "type": "string", "pattern": "^(?=.*[0-9]).{3,}$" } },
+            "properties": { "secret": { "$ref": "#/definitions/secret" }, "previous": { "$ref": "#" } },
+        });
+        let secret = json!({ "$ref": "https://apigateway.amazonaws.com/restapis/a/models/Login#/definitions/secret" });
+        let models = [
+            ("Pet", model(pet)),
+            ("Pets", model(pets)),
+            ("Login", model(login)),
+            ("Secret", model(secret)),
+        ];
         let models = models.map(|(name, model)| (name.to_owned(), model)).into();
         let schemas = Schemas::new(&models);
         for (name, body, is_allowed) in [
@@ -120,6 +159,11 @@ mod tests {
             ("Pet", json!({ "name": "A" }), false),
             ("Pets", json!([{ "name": "a" }]), true),
             ("Pets", json!([{}]), false),
+            ("Login", json!({ "secret": "ab1" }), true),
+            ("Login", json!({ "secret": "abc" }), false),
+            ("Login", json!({ "previous": { "secret": 7 } }), false),
+            ("Secret", json!("ab1"), true),
+            ("Secret", json!("abc"), false),
             ("Toy", json!({}), false),
         ] {
             assert_eq!(schemas.allow(name, &body), is_allowed, "{name} {body}");

@@ -11,8 +11,8 @@ use hearth_aws_apis::roles::assume_role;
 use hearth_aws_apis::vtl::{self, Template};
 use hearth_aws_apis::{services, web};
 use hearth_aws_protocol::proxy::reply::Reply;
-use hearth_core::bounded::LimitExceeded;
-use hearth_core::bounded::regex::{self, Regex};
+use hearth_core::bounded::java::JavaRegex;
+use hearth_core::bounded::{LimitExceeded, regex};
 use hearth_kit::Context;
 use http::StatusCode;
 use http::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
@@ -49,7 +49,7 @@ struct Templates {
 #[derive(Debug)]
 struct Answer {
     /// The selected texts. `None`: the response is the default.
-    pattern: Option<Regex>,
+    pattern: Option<JavaRegex>,
     templates: Templates,
 }
 
@@ -94,9 +94,9 @@ impl Answer {
         // "/4\d\d/" is a regular expression, and other keys are literal.
         let inner = key.strip_prefix('/').and_then(|key| key.strip_suffix('/'));
         let pattern = match inner {
-            Some(pattern) => Some(Regex::new(&format!("^(?s:{pattern})$")).ok()?),
+            Some(pattern) => Some(JavaRegex::whole(&format!("(?s){pattern}")).ok()?),
             None if key == DEFAULT => None,
-            None => Some(Regex::new(&format!("^{}$", regex::escape(key))).ok()?),
+            None => Some(JavaRegex::whole(&regex::escape(key)).ok()?),
         };
         Some(Self {
             pattern,
@@ -127,7 +127,7 @@ impl Mapped {
     fn response(&self, text: &str) -> Result<Option<&Answer>, LimitExceeded> {
         for response in &self.responses {
             if let Some(pattern) = &response.pattern
-                && pattern.searcher(text)?.is_match(text)
+                && pattern.is_match(text)?
             {
                 return Ok(Some(response));
             }
