@@ -15,27 +15,9 @@ use super::routes::Route;
 
 /// The headers with capitals, as AWS shows them for any client. Other headers are shown as the
 /// client wrote them.
-const NAMES: [&str; 26] = [
-    "Accept",
-    "Accept-Charset",
-    "Accept-Encoding",
-    "Accept-Language",
+const NAMES: [&str; 8] = [
     "Authorization",
-    "Cache-Control",
-    "Content-Encoding",
-    "Content-Language",
-    "Content-Type",
-    "Cookie",
-    "Date",
-    "Forwarded",
     "Host",
-    "If-Match",
-    "If-Modified-Since",
-    "If-None-Match",
-    "If-Unmodified-Since",
-    "Origin",
-    "Range",
-    "Referer",
     "User-Agent",
     "Via",
     "X-Amzn-Trace-Id",

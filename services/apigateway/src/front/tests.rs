@@ -122,11 +122,11 @@ fn a_function_gets_the_event_of_aws() {
     let expected = json!({
         "resource": "/{proxy+}", "path": "/pets//1/", "httpMethod": "POST",
         "headers": {
-            "Accept": "*/*", "Host": host, "User-Agent": "curl/8", "X-Forwarded-For": "10.0.0.1",
+            "accept": "*/*", "Host": host, "User-Agent": "curl/8", "X-Forwarded-For": "10.0.0.1",
             "X-Forwarded-Port": "9100", "X-Forwarded-Proto": "http", "x-test": "2",
         },
         "multiValueHeaders": {
-            "Accept": ["*/*"], "Host": [host], "User-Agent": ["curl/8"],
+            "accept": ["*/*"], "Host": [host], "User-Agent": ["curl/8"],
             "X-Forwarded-For": ["10.0.0.1"], "X-Forwarded-Port": ["9100"],
             "X-Forwarded-Proto": ["http"], "x-test": ["1", "2"],
         },
