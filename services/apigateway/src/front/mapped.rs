@@ -24,7 +24,7 @@ use super::integrate::{add_trace, set, with_role};
 use super::program::{Integration, Mapped};
 use super::refusal::Refusal;
 use super::routes::Route;
-use super::{event, reply};
+use super::{compression, event, reply};
 
 const JSON: &str = "application/json";
 /// The integration that passes requests on to a web server.
@@ -43,7 +43,7 @@ pub(super) async fn answer(
     }
     exchange.note_sent(&sent.uri, &sent.headers, &sent.body);
     let is_function = function_of(&sent.uri).is_some();
-    let received = match integration.kind.as_str() {
+    let mut received = match integration.kind.as_str() {
         "AWS" => service(exchange, route, integration, sent).await?,
         "HTTP" | PROXY => server(exchange, sent).await?,
         _ => return Err(Refusal::broken(500)),
@@ -51,6 +51,10 @@ pub(super) async fn answer(
     exchange.note_received(received.status, &received.headers, &received.body);
     if integration.kind == PROXY {
         return passed(received);
+    }
+    let plain = compression::decompress(&received.headers, &received.body);
+    if let Some(body) = plain.map_err(|_| Refusal::broken(502))? {
+        received.body = body;
     }
     let mut response = respond(exchange, route, (integration, &overrides), &received)?;
     if is_function {
@@ -96,7 +100,7 @@ fn passed(received: Received) -> Result<Response<Bytes>, Refusal> {
     let status = StatusCode::from_u16(received.status).map_err(|_| Refusal::broken(500))?;
     *response.status_mut() = status;
     for (name, value) in &received.headers {
-        let is_dropped = [CONTENT_ENCODING, TRANSFER_ENCODING, VIA].contains(name);
+        let is_dropped = [TRANSFER_ENCODING, VIA].contains(name) || name == CONTENT_ENCODING && !compression::is_compressed(value);
         if let Some(name) = reply::name_of(name.as_str()).filter(|_| !is_dropped) {
             response.headers_mut().append(name, value.clone());
         }
@@ -207,7 +211,9 @@ fn request(
         false => (HeaderMap::new(), Vec::new()),
     };
     headers.remove(HOST);
-    headers.remove(CONTENT_ENCODING);
+    // A body in a coding that API Gateway does not decode is forwarded with its header.
+    let coding = headers.remove(CONTENT_ENCODING);
+    headers.extend(coding.filter(|coding| ["br", "compress", "zstd"].iter().any(|name| coding == name)).map(|coding| (CONTENT_ENCODING, coding)));
     let mut path = Map::new();
     for mapping in &integration.parameters {
         let values = mapping.values(&given).map_err(|_| Refusal::broken(500))?;

@@ -13,6 +13,7 @@ mod address;
 mod authorize;
 mod binary;
 mod cache;
+mod compression;
 mod decision;
 mod event;
 mod exchange;
@@ -186,8 +187,17 @@ async fn answer(exchange: &mut Exchange<'_>) -> Result<Response<Bytes>, Refusal>
     exchange.found(&route);
     authorize::check(exchange, &route).await?;
     usage::check(exchange, &route)?;
+    // The signature is that of the compressed body.
+    if let Some(body) = compression::decompress(&exchange.headers, &exchange.body)? {
+        exchange.body = body;
+    }
     validate::check(exchange, &route)?;
-    cache::answer(exchange, &route).await
+    let mut response = cache::answer(exchange, &route).await?;
+    let min_bytes = exchange.program.api.get("minimumCompressionSize");
+    if let (Some(min_bytes), Some(accepted)) = (min_bytes.and_then(Value::as_u64), exchange.header(&http::header::ACCEPT_ENCODING)) {
+        compression::compress(&mut response, accepted, min_bytes);
+    }
+    Ok(response)
 }
 
 /// Chooses the deployment of a request. A canary gets its share of them.
