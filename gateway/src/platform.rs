@@ -167,19 +167,19 @@ impl App {
     async fn call_of(
         &self,
         caller: &dyn Inviting,
-        function_arn: &str,
+        target: Invoking<'_>,
         payload: Bytes,
         trace: Trace<'_>,
     ) -> Result<InvokeCall> {
         let request = Invocation {
             caller,
             request_id: &self.seams.random.uuid(),
-            function_name: function_arn,
+            function_name: target.function_arn,
             qualifier: None,
             payload,
             client_context: String::new(),
             log_tail: false,
-            tenant_id: None,
+            tenant_id: target.tenant_id,
             trace,
         };
         prepare(&self.lambda, request).await.map_err(failed)
@@ -201,6 +201,7 @@ impl App {
             account,
             source_arn: &streamed.source_arn,
             function_arn,
+            tenant_id: streamed.tenant_id.as_deref(),
         });
         let caller = &Caller::root(account.clone());
         let owner = Calling { app: self, caller };
@@ -210,7 +211,7 @@ impl App {
         } else {
             &service
         };
-        self.call_of(caller, function_arn, streamed.payload, trace)
+        self.call_of(caller, service.0, streamed.payload, trace)
             .await
     }
 }
@@ -303,9 +304,10 @@ impl Platform for App {
     }
 
     async fn invoke(&self, invocation: Invoking<'_>, payload: Bytes) -> Result<Invoked> {
-        let (arn, trace) = (invocation.function_arn, Trace::default());
         let caller = ForResource(invocation);
-        let call = self.call_of(&caller, arn, payload, trace).await?;
+        let call = self
+            .call_of(&caller, invocation, payload, Trace::default())
+            .await?;
         let outcome = run(&self.lambda, call).await.map_err(failed)?;
         Ok(Invoked {
             payload: outcome.payload,

@@ -19,62 +19,80 @@ pub fn function_of(uri: &str) -> Option<&str> {
     Some(rest.strip_suffix("/invocations").unwrap_or(rest))
 }
 
-/// Invokes a function for an API. The function's policy must allow it, or the permissions of
-/// `role`.
-///
-/// # Errors
-/// The function cannot be invoked. The status 403 stands for a missing permission.
-pub async fn invoke(
-    cx: &Context,
-    (function_arn, role): (&str, Option<&Context>),
-    source_arn: &str,
-    payload: Bytes,
-) -> Result<Invoked, Failure> {
-    let Some(role) = role else {
-        let invocation = Invocation {
-            service: PRINCIPAL,
-            account: cx.account(),
-            source_arn,
-            function_arn,
-        };
-        let invoked = cx.platform.invoke(invocation, payload).await;
-        return invoked.map_err(|error| {
-            let is_denied = error.code == ErrorCode::AccessDenied;
-            let status = if is_denied { 403 } else { 502 };
-            Failure::new("InvocationFailed", error.message, status)
-        });
-    };
-    let payload = String::from_utf8_lossy(&payload);
-    let response = role.send(&Invoke::new(function_arn, &payload)).await?;
-    Ok(Invoked {
-        payload: response.payload.into(),
-        is_error: response.function_error.is_some(),
-    })
+/// The header of an integration request with the tenant of a function.
+pub const TENANT_HEADER: &str = "x-amz-tenant-id";
+
+/// The function behind an integration or an authorizer.
+#[derive(Clone, Copy, Debug)]
+pub struct FunctionTarget<'a> {
+    /// The function's ARN.
+    pub arn: &'a str,
+    /// The context of the role that invokes it. Without one, the function's policy must allow the API.
+    pub role: Option<&'a Context>,
+    /// The ARN of the API's route, for the function's policy.
+    pub source_arn: &'a str,
 }
 
-/// Has a function answer a mapped request, with the body as the event. The header
-/// `X-Amz-Invocation-Type: Event` asks for an invocation without an answer. Source:
-/// <https://docs.aws.amazon.com/apigateway/latest/developerguide/set-up-lambda-integration-async.html>
-///
-/// # Errors
-/// The function cannot be invoked.
-pub async fn ask(
-    cx: &Context,
-    (function_arn, role): (&str, Option<&Context>),
-    source_arn: &str,
-    sent: &Sent,
-) -> Result<Received, Failure> {
-    let kind = sent.headers.get("x-amz-invocation-type");
-    if kind.is_some_and(|kind| kind == "Event") {
-        let payload = String::from_utf8_lossy(&sent.body);
-        let request = Invoke {
-            invocation_type: InvocationType::Event,
-            ..Invoke::new(function_arn, &payload)
+impl FunctionTarget<'_> {
+    /// Invokes the function and waits for its response.
+    ///
+    /// # Errors
+    /// The function cannot be invoked. The status 403 stands for a missing permission.
+    pub async fn invoke(
+        &self,
+        cx: &Context,
+        tenant_id: Option<&str>,
+        payload: Bytes,
+    ) -> Result<Invoked, Failure> {
+        let Some(role) = self.role else {
+            let invocation = Invocation {
+                service: PRINCIPAL,
+                account: cx.account(),
+                source_arn: self.source_arn,
+                function_arn: self.arn,
+                tenant_id,
+            };
+            let invoked = cx.platform.invoke(invocation, payload).await;
+            return invoked.map_err(|error| {
+                let is_denied = error.code == ErrorCode::AccessDenied;
+                let status = if is_denied { 403 } else { 502 };
+                Failure::new("InvocationFailed", error.message, status)
+            });
         };
-        let service = cx.of_service(PRINCIPAL, source_arn);
-        role.unwrap_or(&service).send(&request).await?;
-        return Ok(Received::of_function(Bytes::new()));
+        let payload = String::from_utf8_lossy(&payload);
+        let response = role
+            .send(&Invoke {
+                tenant_id,
+                ..Invoke::new(self.arn, &payload)
+            })
+            .await?;
+        Ok(Invoked {
+            payload: response.payload.into(),
+            is_error: response.function_error.is_some(),
+        })
     }
-    let invoked = invoke(cx, (function_arn, role), source_arn, sent.body.clone()).await?;
-    Ok(Received::of_function(invoked.payload))
+
+    /// Invokes the function with the body of a mapped request. The header `X-Amz-Invocation-Type: Event`
+    /// selects an asynchronous invocation, and [`TENANT_HEADER`] the tenant. Source:
+    /// <https://docs.aws.amazon.com/apigateway/latest/developerguide/set-up-lambda-integration-async.html>
+    ///
+    /// # Errors
+    /// The function cannot be invoked.
+    pub async fn send(&self, cx: &Context, sent: &Sent) -> Result<Received, Failure> {
+        let header = |name| sent.headers.get(name).and_then(|value| value.to_str().ok());
+        let tenant_id = header(TENANT_HEADER);
+        if header("x-amz-invocation-type") == Some("Event") {
+            let payload = String::from_utf8_lossy(&sent.body);
+            let request = Invoke {
+                invocation_type: InvocationType::Event,
+                tenant_id,
+                ..Invoke::new(self.arn, &payload)
+            };
+            let service = cx.of_service(PRINCIPAL, self.source_arn);
+            self.role.unwrap_or(&service).send(&request).await?;
+            return Ok(Received::of_function(Bytes::new()));
+        }
+        let invoked = self.invoke(cx, tenant_id, sent.body.clone()).await?;
+        Ok(Received::of_function(invoked.payload))
+    }
 }

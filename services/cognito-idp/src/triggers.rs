@@ -75,6 +75,7 @@ impl Home {
             account: self.cx.account(),
             source_arn: &source_arn,
             function_arn,
+            tenant_id: None,
         };
         let trigger = event.trigger;
         let invoked = self

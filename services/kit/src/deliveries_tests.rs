@@ -16,6 +16,7 @@ fn hand_over<'a>(cx: &'a Context, attempt: &'a Attempt) -> Delivering<'a> {
             account: cx.account(),
             source_arn: "",
             function_arn: &attempt.to,
+            tenant_id: None,
         };
         let seen = format!("{} {}", attempt.number, attempt.id);
         let invoked = cx.platform.invoke(invocation, seen.into()).await;

@@ -85,6 +85,8 @@ pub struct Streamed {
     pub source_arn: String,
     /// ARN of the function.
     pub function_arn: String,
+    /// The tenant, for a function with tenant isolation.
+    pub tenant_id: Option<String>,
     /// Whether a role of the service may invoke the function. Otherwise the function's policy
     /// decides.
     pub is_allowed: bool,

@@ -147,6 +147,8 @@ pub struct Invocation<'a> {
     pub source_arn: &'a str,
     /// ARN of the function.
     pub function_arn: &'a str,
+    /// The tenant, for a function with tenant isolation.
+    pub tenant_id: Option<&'a str>,
 }
 
 /// The answer of a function.

@@ -163,6 +163,7 @@ async fn run(cx: &Context, secret: &Found<Secret>, version: &str, steps: &[&str]
         account: cx.account(),
         source_arn: &secret_arn,
         function_arn: &rotation.function,
+        tenant_id: None,
     };
     for step in steps {
         let event = serde_json::json!({

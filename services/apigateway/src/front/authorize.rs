@@ -297,7 +297,7 @@ async fn decision(
     let uri = authorizer.text("authorizerUri").unwrap_or_default();
     let credentials = authorizer.text("authorizerCredentials");
     let payload = Bytes::from(event.to_string());
-    let invoked = invoke(exchange, (uri, credentials), &source, payload).await;
+    let invoked = invoke(exchange, (uri, credentials), &source, None, payload).await;
     let invoked = invoked.map_err(|_| Refusal::broken_authorizer())?;
     if invoked.is_error {
         let error: Value = hearth_core::json::from_slice(&invoked.payload).unwrap_or_default();

@@ -7,8 +7,8 @@ use bytes::Bytes;
 use flate2::Compression;
 use flate2::read::{GzEncoder, MultiGzDecoder, ZlibDecoder, ZlibEncoder};
 use hearth_kit::Front;
-use http::header::{CONTENT_ENCODING, HeaderMap, HeaderValue};
 use http::Response;
+use http::header::{CONTENT_ENCODING, HeaderMap, HeaderValue};
 
 use super::refusal::Refusal;
 
@@ -27,7 +27,10 @@ pub(super) fn is_compressed(value: &HeaderValue) -> bool {
 /// The status 415 for invalid data, and 413 if the result is larger than a body may be.
 pub(super) fn decompress(headers: &HeaderMap, body: &[u8]) -> Result<Option<Bytes>, Refusal> {
     let coding = headers.get(CONTENT_ENCODING).filter(|_| !body.is_empty());
-    let decoder: Box<dyn Read> = match coding.map(|value| value.as_bytes().to_ascii_lowercase()).as_deref() {
+    let decoder: Box<dyn Read> = match coding
+        .map(|value| value.as_bytes().to_ascii_lowercase())
+        .as_deref()
+    {
         Some(b"gzip") => Box::new(MultiGzDecoder::new(body)),
         Some(b"deflate") => Box::new(ZlibDecoder::new(body)),
         _ => return Ok(None),
@@ -72,7 +75,9 @@ pub(super) fn compress(response: &mut Response<Bytes>, accepted: &str, min_bytes
     };
     if result.is_ok() {
         *response.body_mut() = compressed.into();
-        response.headers_mut().insert(CONTENT_ENCODING, HeaderValue::from_static(coding));
+        response
+            .headers_mut()
+            .insert(CONTENT_ENCODING, HeaderValue::from_static(coding));
     }
 }
 

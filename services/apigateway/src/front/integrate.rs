@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::{Either, select};
-use hearth_aws_apis::functions::{self, function_of};
-use hearth_aws_apis::mapping::{Mapping, with_variables};
+use hearth_aws_apis::functions::{FunctionTarget, TENANT_HEADER, function_of};
+use hearth_aws_apis::mapping::{Mapping, Place, with_variables};
 use hearth_aws_apis::roles::{CALLER_CREDENTIALS, PRINCIPAL, assume_role};
 use hearth_kit::requests::Invoke;
 use hearth_kit::{Context, Failure, Invoked, Streamed};
@@ -52,8 +52,25 @@ async fn function(
     // AWS does not apply parameter mappings to the events of functions.
     let event = event::event(exchange, route);
     let source = exchange.arn_of(exchange.method(), &route.resource.path);
+    // Only a mapping sets the tenant, so that a client cannot choose one with its own header.
+    let mut mappings = integration.parameters.iter();
+    let tenant = mappings.find(|mapping| {
+        mapping.place == Place::Header && mapping.name.eq_ignore_ascii_case(TENANT_HEADER)
+    });
+    let given = exchange.given(&route.parameters, &exchange.context);
+    let tenants = tenant.map(|mapping| mapping.values(&given)).transpose();
+    let tenant_id = tenants
+        .map_err(|_| Refusal::broken(500))?
+        .and_then(|mut values| values.pop());
     if integration.is_streamed {
-        return streamed(exchange, integration, source, event.to_string().into()).await;
+        return streamed(
+            exchange,
+            integration,
+            source,
+            tenant_id,
+            event.to_string().into(),
+        )
+        .await;
     }
     let place = (&*integration.uri, integration.credentials.as_deref());
     let event = Bytes::from(event.to_string());
@@ -61,7 +78,7 @@ async fn function(
         return Err(Refusal::too_large());
     }
     exchange.note_sent(&integration.uri, &exchange.headers, &event);
-    let invoked = invoke(exchange, place, &source, event).await;
+    let invoked = invoke(exchange, place, &source, tenant_id.as_deref(), event).await;
     let invoked = invoked
         .map_err(|failure| Refusal::broken(if failure.status == 403 { 500 } else { 502 }))?;
     exchange.note_received(200, &HeaderMap::new(), &invoked.payload);
@@ -87,6 +104,7 @@ async fn streamed(
     exchange: &Exchange<'_>,
     integration: &Integration,
     source_arn: String,
+    tenant_id: Option<String>,
     payload: Bytes,
 ) -> Result<Response<Bytes>, Refusal> {
     let broken = |_: Failure| Refusal::broken(500);
@@ -95,15 +113,19 @@ async fn streamed(
     if let Some(role) = &integration.credentials {
         let role = with_role(exchange, role).map_err(broken)?;
         // Lambda authorizes a dry run as it does the invocation, with the function's policy and tags.
-        role.send(&Invoke::dry_run(function))
-            .await
-            .map_err(broken)?;
+        role.send(&Invoke {
+            tenant_id: tenant_id.as_deref(),
+            ..Invoke::dry_run(function)
+        })
+        .await
+        .map_err(broken)?;
     }
     let mut response = Response::new(Bytes::new());
     response.extensions_mut().insert(Streamed {
         service: PRINCIPAL,
         source_arn,
         function_arn: function.to_owned(),
+        tenant_id,
         is_allowed: integration.credentials.is_some(),
         payload,
     });
@@ -162,11 +184,17 @@ pub(super) async fn invoke(
     exchange: &Exchange<'_>,
     (uri, role): (&str, Option<&str>),
     source_arn: &str,
+    tenant_id: Option<&str>,
     payload: Bytes,
 ) -> Result<Invoked, Failure> {
     let uri = expand(exchange, uri)?;
     let function = function_of(&uri);
     let function = function.ok_or_else(|| Failure::new("NotFound", "no function", 404))?;
     let role = role.map(|role| with_role(exchange, role)).transpose()?;
-    functions::invoke(exchange.cx, (function, role.as_ref()), source_arn, payload).await
+    let target = FunctionTarget {
+        arn: function,
+        role: role.as_ref(),
+        source_arn,
+    };
+    target.invoke(exchange.cx, tenant_id, payload).await
 }

@@ -7,7 +7,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use hearth_aws_apis::endpoint::{Received, Sent};
-use hearth_aws_apis::functions::{self, function_of};
+use hearth_aws_apis::functions::{FunctionTarget, function_of};
 use hearth_aws_apis::mapping::{Given, Place, with_variables};
 use hearth_aws_apis::vtl::{self, Overrides, Template};
 use hearth_aws_apis::{services, web};
@@ -79,8 +79,12 @@ async fn service(
         return answered.ok_or_else(|| Refusal::broken(500));
     };
     let source = exchange.arn_of(exchange.method(), &route.resource.path);
-    let answered = functions::ask(exchange.cx, (function, cx.as_ref()), &source, &sent).await;
-    answered.map_err(broken)
+    let target = FunctionTarget {
+        arn: function,
+        role: cx.as_ref(),
+        source_arn: &source,
+    };
+    target.send(exchange.cx, &sent).await.map_err(broken)
 }
 
 /// Has a web server answer a request.
@@ -100,7 +104,8 @@ fn passed(received: Received) -> Result<Response<Bytes>, Refusal> {
     let status = StatusCode::from_u16(received.status).map_err(|_| Refusal::broken(500))?;
     *response.status_mut() = status;
     for (name, value) in &received.headers {
-        let is_dropped = [TRANSFER_ENCODING, VIA].contains(name) || name == CONTENT_ENCODING && !compression::is_compressed(value);
+        let is_dropped = [TRANSFER_ENCODING, VIA].contains(name)
+            || name == CONTENT_ENCODING && !compression::is_compressed(value);
         if let Some(name) = reply::name_of(name.as_str()).filter(|_| !is_dropped) {
             response.headers_mut().append(name, value.clone());
         }
@@ -213,7 +218,11 @@ fn request(
     headers.remove(HOST);
     // A body in a coding that API Gateway does not decode is forwarded with its header.
     let coding = headers.remove(CONTENT_ENCODING);
-    headers.extend(coding.filter(|coding| ["br", "compress", "zstd"].iter().any(|name| coding == name)).map(|coding| (CONTENT_ENCODING, coding)));
+    headers.extend(
+        coding
+            .filter(|coding| ["br", "compress", "zstd"].iter().any(|name| coding == name))
+            .map(|coding| (CONTENT_ENCODING, coding)),
+    );
     let mut path = Map::new();
     for mapping in &integration.parameters {
         let values = mapping.values(&given).map_err(|_| Refusal::broken(500))?;
@@ -281,7 +290,9 @@ fn choose<'a>(responses: &'a [Mapped], received: &Received) -> Option<&'a Mapped
     let text = received.selected_by.as_deref().unwrap_or(&status);
     for response in responses {
         // A search beyond its limit must not select the default, which usually is a success.
-        if let Some(pattern) = &response.pattern && pattern.is_match(text).ok()? {
+        if let Some(pattern) = &response.pattern
+            && pattern.is_match(text).ok()?
+        {
             return Some(response);
         }
     }

@@ -194,7 +194,10 @@ async fn answer(exchange: &mut Exchange<'_>) -> Result<Response<Bytes>, Refusal>
     validate::check(exchange, &route)?;
     let mut response = cache::answer(exchange, &route).await?;
     let min_bytes = exchange.program.api.get("minimumCompressionSize");
-    if let (Some(min_bytes), Some(accepted)) = (min_bytes.and_then(Value::as_u64), exchange.header(&http::header::ACCEPT_ENCODING)) {
+    if let (Some(min_bytes), Some(accepted)) = (
+        min_bytes.and_then(Value::as_u64),
+        exchange.header(&http::header::ACCEPT_ENCODING),
+    ) {
         compression::compress(&mut response, accepted, min_bytes);
     }
     Ok(response)

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::{Either, select};
-use hearth_aws_apis::functions;
+use hearth_aws_apis::functions::FunctionTarget;
 use hearth_aws_apis::roles::assume_role;
 use hearth_aws_protocol::proxy::reply::Reply;
 use hearth_kit::Context;
@@ -137,10 +137,8 @@ pub(crate) async fn call_function(
         Some(role) => Some(assume_role(cx, role).ok()?),
         None => None,
     };
-    let function = (function_arn(uri), role.as_ref());
-    let invoked = functions::invoke(cx, function, source_arn, payload)
-        .await
-        .ok()?;
+    let target = FunctionTarget { arn: function_arn(uri), role: role.as_ref(), source_arn };
+    let invoked = target.invoke(cx, None, payload).await.ok()?;
     (!invoked.is_error).then_some(invoked.payload)
 }
 

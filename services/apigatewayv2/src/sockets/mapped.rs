@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use hearth_aws_apis::endpoint::{Received, Sent};
-use hearth_aws_apis::functions::{self, function_of};
+use hearth_aws_apis::functions::{FunctionTarget, function_of};
 use hearth_aws_apis::mapping::{Given, Mapping, Place};
 use hearth_aws_apis::roles::assume_role;
 use hearth_aws_apis::vtl::{self, Template};
@@ -252,9 +252,12 @@ impl Message<'_> {
             .ok()?;
         match function_of(&sent.uri) {
             Some(function) => {
-                let function = (function, role.as_ref());
-                let asked = functions::ask(self.cx, function, &self.source_arn, &sent);
-                asked.await.ok()
+                let target = FunctionTarget {
+                    arn: function,
+                    role: role.as_ref(),
+                    source_arn: &self.source_arn,
+                };
+                target.send(self.cx, &sent).await.ok()
             }
             None => services::ask(&role?, &sent).await,
         }
