@@ -64,6 +64,14 @@ def take(sqs, url, count):
     return bodies
 
 
+def test_wildcards_select_the_attributes_of_a_message(sqs, name):
+    url = sqs.create_queue(QueueName=name)["QueueUrl"]
+    sqs.send_message(QueueUrl=url, MessageBody="m", MessageAttributes={key: {"DataType": "String", "StringValue": "v"} for key in ("a.b", "c")})
+    for pattern, keys in [("*", {"a.b", "c"}), (".*", {"a.b", "c"}), ("All", {"a.b", "c"}), ("a.*", {"a.b"}), ("c", {"c"})]:
+        [message] = sqs.receive_message(QueueUrl=url, MessageAttributeNames=[pattern], VisibilityTimeout=0, WaitTimeSeconds=10)["Messages"]
+        assert set(message["MessageAttributes"]) == keys, pattern
+
+
 def test_older_clients_speak_the_query_protocol(cluster, sqs):
     url, _ = make(sqs, "forms")
     info = cluster.info

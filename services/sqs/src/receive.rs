@@ -139,7 +139,7 @@ impl<'a> Wishes<'a> {
             .iter()
             .any(|wanted| match wanted.strip_suffix(".*") {
                 Some(prefix) => name.starts_with(prefix),
-                None => *wanted == "All" || *wanted == name,
+                None => ["All", "*", name].contains(wanted),
             })
     }
 
