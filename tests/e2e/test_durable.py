@@ -126,6 +126,8 @@ def test_a_caller_waits_for_the_whole_execution(cluster, function, name):
     kinds = [event["EventType"] for event in events(client, arn)]
     assert kinds[0] == "ExecutionStarted" and kinds[-1] == "ExecutionSucceeded"
     assert {"StepFailed", "WaitSucceeded", "ChainedInvokeSucceeded", "ContextSucceeded", "InvocationCompleted"} < set(kinds)
+    [chained] = [event["ChainedInvokeStartedDetails"] for event in events(client, arn) if event["EventType"] == "ChainedInvokeStarted"]
+    assert chained["ExecutedVersion"] == "$LATEST"
     listed = client.list_durable_executions_by_function(FunctionName=function, Statuses=["SUCCEEDED"])["DurableExecutions"]
     assert arn in [one["DurableExecutionArn"] for one in listed]
 

@@ -10,9 +10,9 @@ use sha2::Digest as _;
 use super::drive::of_function;
 use super::execution::{Draft, Head, Receiver};
 use super::jobs::{Job, Turn, wake_for};
-use super::names::token;
+use super::names::{arn, token};
 use super::start::{Begin, begin};
-use super::state::{Change, Entry, Operation, State, Status, error};
+use super::state::{ChainedTarget, Change, Entry, Operation, State, Status, error};
 use super::store;
 use super::updates::CHAINED_MAX;
 use crate::ErrorObject;
@@ -25,7 +25,28 @@ use crate::part::lambda;
 const LOOK_MS: u64 = 200;
 
 /// The end of a chained invocation.
-pub(super) type Ended = (Status, Option<String>, Option<ErrorObject>);
+pub(super) struct ChainedOutcome {
+    status: Status,
+    payload: Option<String>,
+    error: Option<ErrorObject>,
+    /// `None` if no function ran.
+    target: Option<ChainedTarget>,
+}
+
+impl ChainedOutcome {
+    fn new(result: Result<String, ErrorObject>, target: Option<ChainedTarget>) -> Self {
+        let (status, payload, error) = match result {
+            Ok(payload) => (Status::Succeeded, Some(payload), None),
+            Err(error) => (Status::Failed, None, Some(error)),
+        };
+        Self {
+            status,
+            payload,
+            error,
+            target,
+        }
+    }
+}
 
 /// Returns the end of a job's id for the operation that a checkpoint starts. A checkpoint has the
 /// same token when it is sent again, and no other checkpoint has that token.
@@ -67,7 +88,7 @@ pub(super) async fn carry_out(cx: &Context, job: &Job, id: &str) -> Result<Turn,
         Ok(None) => return Ok(Turn::Done),
         Err(refused) if refused.status().is_client_error() && refused.status() != 429 => {
             let error = error(refused.code().name, refused.message());
-            (Status::Failed, None, Some(error))
+            ChainedOutcome::new(Err(error), None)
         }
         Err(other) => return Err(other),
     };
@@ -103,7 +124,7 @@ async fn invoke(
     head: &Head,
     operation: &Operation,
     job: &Job,
-) -> Result<Option<Ended>, ApiError> {
+) -> Result<Option<ChainedOutcome>, ApiError> {
     let name = operation.about.function.as_deref().unwrap_or_default();
     let target = resolve(cx.account(), &cx.region, name, None)?;
     let role = as_role(cx, head).await?;
@@ -145,40 +166,47 @@ async fn invoke(
         return Ok(None);
     }
     let outcome = run(lambda(cx), call).await?;
-    if !outcome.function_error.is_empty() {
-        return Ok(Some((
-            Status::Failed,
-            None,
-            Some(of_function(&outcome.payload)),
-        )));
-    }
-    Ok(Some(match String::from_utf8(outcome.payload.to_vec()) {
-        Ok(text) if text.len() <= CHAINED_MAX => (Status::Succeeded, Some(text), None),
+    let result = match String::from_utf8(outcome.payload.to_vec()) {
+        _ if !outcome.function_error.is_empty() => Err(of_function(&outcome.payload)),
+        Ok(text) if text.len() <= CHAINED_MAX => Ok(text),
         Ok(_) => {
             let text = format!(
                 "CHAINED_INVOKE output payload size must be less than or equal to {CHAINED_MAX} bytes."
             );
-            (Status::Failed, None, Some(error("", &text)))
+            Err(error("", &text))
         }
-        Err(_) => {
-            let text = "CHAINED_INVOKE response could not be decoded as UTF-8.";
-            (Status::Failed, None, Some(error("", text)))
-        }
-    }))
+        Err(_) => Err(error(
+            "",
+            "CHAINED_INVOKE response could not be decoded as UTF-8.",
+        )),
+    };
+    let target = ChainedTarget {
+        version: outcome.executed_version.to_string(),
+        execution_arn: None,
+    };
+    Ok(Some(ChainedOutcome::new(result, Some(target))))
 }
 
 /// Returns the end of an execution for the operation that waits for it.
-pub(super) fn end(head: &Head, state: &State) -> Ended {
-    let failure = state.execution().and_then(|one| one.error.clone());
-    match head.status {
+pub(super) fn end(cx: &Context, head: &Head, state: &State) -> ChainedOutcome {
+    let (payload, error) = match head.status {
         Status::TimedOut => {
             let seconds = head.facts.timeout_s;
             let text = format!("CHAINED_INVOKE timed out after {seconds} seconds.");
-            let error = error("ChainedInvoke.Timeout", &text);
-            (Status::TimedOut, None, Some(error))
+            (None, Some(error("ChainedInvoke.Timeout", &text)))
         }
-        Status::Succeeded => (Status::Succeeded, state.result.clone(), None),
-        status => (status, None, failure),
+        Status::Succeeded => (state.result.clone(), None),
+        _ => (None, state.execution().and_then(|one| one.error.clone())),
+    };
+    let target = ChainedTarget {
+        version: head.facts.version.clone(),
+        execution_arn: Some(arn(cx, &head.facts)),
+    };
+    ChainedOutcome {
+        status: head.status,
+        payload,
+        error,
+        target: Some(target),
     }
 }
 
@@ -187,16 +215,17 @@ pub(super) async fn settle(
     cx: &Context,
     key: &str,
     id: &str,
-    (status, payload, error): Ended,
+    outcome: ChainedOutcome,
 ) -> Result<(), ApiError> {
     let settle = |draft: &mut Draft, now| {
         let operation = draft.state.find(id);
         let is_open = operation.is_some_and(|one| one.status == Status::Started);
         if is_open && draft.head.ended.is_none() {
             draft.push(Entry {
-                payload: payload.clone(),
-                error: error.clone(),
-                ..Entry::new(now, id, Change::To(status))
+                payload: outcome.payload.clone(),
+                error: outcome.error.clone(),
+                target: outcome.target.clone(),
+                ..Entry::new(now, id, Change::To(outcome.status))
             });
         }
         Ok(())

@@ -259,7 +259,7 @@ async fn finish(cx: &Context, job: &Job, draft: &Draft) -> Result<(), ApiError> 
             return Ok(());
         }
         Receiver::Operation { execution, id } => {
-            let end = chained::end(&draft.head, &draft.state);
+            let end = chained::end(cx, &draft.head, &draft.state);
             chained::settle(cx, execution, id, end).await?;
         }
         Receiver::Destinations => to_destinations(cx, draft).await?,

@@ -108,8 +108,14 @@ impl History<'_> {
     pub(super) fn events(&self, journal: Vec<Entry>) -> Vec<Event> {
         let mut state = State::default();
         let mut events = Vec::new();
-        for entry in journal {
+        // The event of a chained invocation's start shows the target, which its last entry has.
+        let targets = journal
+            .iter()
+            .filter_map(|entry| Some((entry.id.clone(), entry.target.clone()?)));
+        let targets: std::collections::BTreeMap<_, _> = targets.collect();
+        for mut entry in journal {
             state.apply(entry.clone());
+            entry.target = targets.get(&entry.id).cloned();
             let Some(event) = self.event(&state, entry) else {
                 continue;
             };
@@ -359,7 +365,12 @@ impl History<'_> {
     }
 
     fn chained(&self, event: &mut Event, status: Status, parts: EventParts<'_>) -> &'static str {
-        let Entry { payload, error, .. } = parts.entry;
+        let Entry {
+            payload,
+            error,
+            target,
+            ..
+        } = parts.entry;
         match status {
             Status::Succeeded => {
                 let result = self.result(payload);
@@ -388,7 +399,10 @@ impl History<'_> {
                     function_name: parts.about.function.clone(),
                     tenant_id: parts.about.tenant.clone(),
                     input: self.input(payload),
-                    ..ChainedInvokeStartedDetails::default()
+                    executed_version: target.as_ref().map(|target| target.version.clone()),
+                    durable_execution_arn: target
+                        .as_ref()
+                        .and_then(|target| target.execution_arn.clone()),
                 });
                 "ChainedInvokeStarted"
             }

@@ -103,6 +103,16 @@ pub(super) struct Entry {
     /// Whether the function needs the operations in an ended context.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) replays: bool,
+    /// The target of a chained invocation, in the entry of its end.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) target: Option<ChainedTarget>,
+}
+
+/// The version that ran a chained invocation, and its execution if the function is durable.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(super) struct ChainedTarget {
+    pub(super) version: String,
+    pub(super) execution_arn: Option<String>,
 }
 
 impl Entry {
@@ -116,6 +126,7 @@ impl Entry {
             error: None,
             time: None,
             replays: false,
+            target: None,
         }
     }
 }
