@@ -2,6 +2,7 @@
 //! module puts this cluster's region and account into ARNs. `streams` has what the streams of tables
 //! need besides, `unchanged` writes without a record there, and `tables` members of answers.
 
+mod expiry;
 mod streams;
 mod tables;
 mod unchanged;
@@ -145,7 +146,8 @@ impl Backend for Tables {
 
     /// Deletes expired items and old records of streams.
     fn tidy(&self) {
-        if let Err(error) = self.database.sweep_ttl() {
+        if let Err(error) = expiry::sweep(&self.database, &self.file, self.clock.unix_ms() / 1_000)
+        {
             warn!(%error, "expired items of DynamoDB cannot be deleted");
         }
         if let Err(error) = streams::trim(&self.file, self.clock.unix_ms()) {
