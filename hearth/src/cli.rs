@@ -236,9 +236,8 @@ pub(crate) struct EventSelection {
     /// Messages that this service owes only: `events` is EventBridge.
     #[arg(long, conflicts_with = "function", value_parser = crate::events::SERVICES)]
     pub(crate) service: Option<String>,
-    /// Messages of this queue only, such as its dead letters. Without this option, no messages of
-    /// queues are listed.
-    #[arg(long, conflicts_with_all = ["function", "service"])]
+    /// Messages of this queue only. Only `list` has the option.
+    #[arg(skip)]
     pub(crate) queue: Option<String>,
 }
 
@@ -248,6 +247,10 @@ pub(crate) enum EventsCommand {
     List {
         #[command(flatten)]
         selection: EventSelection,
+        /// Messages of this queue only, such as its dead letters. Without this option, no messages of
+        /// queues are listed.
+        #[arg(long, conflicts_with_all = ["function", "service"])]
+        queue: Option<String>,
         /// Failed events only. `redrive` runs them again.
         #[arg(long)]
         failed: bool,
@@ -270,7 +273,8 @@ pub(crate) enum EventsCommand {
         #[command(flatten)]
         at: MembersArgs,
     },
-    /// Run failed events again, with new attempts.
+    /// Run failed events again, with new attempts. For the dead letters of a queue, use
+    /// `aws sqs start-message-move-task`.
     Redrive {
         /// Request ids of the events. [default: all failed events]
         request_ids: Vec<String>,

@@ -42,12 +42,14 @@ pub(crate) async fn run(command: EventsCommand) -> anyhow::Result<()> {
     match command {
         EventsCommand::List {
             selection,
+            queue,
             failed,
             limit,
             json,
             at,
         } => {
             let mut log = Log::find(&at).await?;
+            let selection = EventSelection { queue, ..selection };
             let (entries, truncated) = log.list(&selection, failed, limit).await?;
             show(std::io::stdout(), &shown(&entries, json)?)?;
             if truncated {
@@ -102,9 +104,6 @@ async fn redrive(log: &mut Log, request_ids: &[String]) -> anyhow::Result<()> {
 /// Runs all failed events again, the oldest first. Events that fail again in the meantime are not
 /// run once more.
 async fn redrive_all(log: &mut Log, selection: &EventSelection) -> anyhow::Result<()> {
-    if selection.queue.is_some() {
-        bail!("a queue's dead letters are moved by `aws sqs start-message-move-task`");
-    }
     let mut redriven = BTreeSet::<String>::new();
     loop {
         let (failed, has_more) = log.list(selection, true, REDRIVEN).await?;
