@@ -12,8 +12,8 @@ pub const MEMORY_DEFAULT_MIB: u32 = 128;
 pub const MEMORY_PER_VCPU_MIB: u32 = 1_769;
 /// Timeout of a function without a setting, seconds.
 pub const TIMEOUT_DEFAULT_S: u32 = 3;
-/// Longest timeout, seconds.
-pub const TIMEOUT_MAX_S: u32 = 900;
+/// Longest timeout that an operator can allow, seconds. It is AWS's limit.
+pub const TIMEOUT_MAX_S: u32 = 1_800;
 /// Longest init phase outside of an invocation, milliseconds.
 pub const INIT_TIMEOUT_MS: u64 = 10_000;
 /// Longest init phase for provisioned concurrency, milliseconds, unless the function's timeout is

@@ -365,6 +365,7 @@ fn lambda(
         seams: seams.clone(),
         url_domain: options.url_domain.clone(),
         enforce_roles: options.iam.enforce_roles,
+        timeout_max_s: options.max_function_timeout_s(),
     }))
 }
 

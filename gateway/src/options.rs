@@ -7,6 +7,7 @@ use std::path::PathBuf;
 
 use hearth_aws_client::{ServicesOptions, ServicesOptionsError};
 use hearth_core::iam::issuer_mistake;
+use hearth_core::limits::TIMEOUT_MAX_S;
 use hearth_node::config::{DocumentedOptions, HumanDuration, HumanSize, Secret};
 use hearth_node::telemetry::TelemetryOptions;
 use hearth_node::tls::TlsOptions;
@@ -98,6 +99,8 @@ pub struct Options {
     pub body_idle_timeout: HumanDuration,
     /// The longest time for a whole body.
     pub body_timeout: HumanDuration,
+    /// The longest timeout that a function may have.
+    pub max_function_timeout: HumanDuration,
     /// The longest time that an invocation waits for a sandbox.
     pub queue_timeout: HumanDuration,
     /// The longest time for a metadata operation, with retries at other controllers.
@@ -169,6 +172,7 @@ impl Default for Options {
             header_timeout: HumanDuration::from_secs(10),
             body_idle_timeout: HumanDuration::from_secs(10),
             body_timeout: HumanDuration::from_secs(120),
+            max_function_timeout: HumanDuration::from_secs(900),
             queue_timeout: HumanDuration::from_secs(30),
             control_timeout: HumanDuration::from_secs(10),
             drain_grace: HumanDuration::from_secs(5),
@@ -242,6 +246,8 @@ header_timeout = "10s"
 body_idle_timeout = "10s"
 # Longest time for a whole body. Default 2m.
 body_timeout = "2m"
+# Longest timeout that a function may have, up to 30m. Default 15m.
+max_function_timeout = "15m"
 # Longest time an invocation waits for a sandbox. Default 30s.
 queue_timeout = "30s"
 # Longest time for a metadata operation, retries at other controllers included. Default 10s.
@@ -345,6 +351,9 @@ pub enum OptionsError {
     /// A limit of zero allows no requests.
     #[error("{0} must be at least 1")]
     Zero(&'static str),
+    /// Workers and gateways do not support such invocations.
+    #[error("max_function_timeout must be between 1s and {TIMEOUT_MAX_S}s")]
+    FunctionTimeout,
     /// An entry of `outbound_networks` is invalid.
     #[error("outbound_networks: {0:?} is not \"public\", \"private\" or an address range")]
     Network(String),
@@ -357,8 +366,16 @@ pub enum OptionsError {
 }
 
 impl Options {
+    /// Returns `max_function_timeout` in seconds.
+    pub(crate) fn max_function_timeout_s(&self) -> u32 {
+        u32::try_from(self.max_function_timeout.0.as_secs()).unwrap_or(u32::MAX)
+    }
+
     /// Checks the options once, at start.
     pub fn validate(&self) -> Result<(), OptionsError> {
+        if !(1..=TIMEOUT_MAX_S).contains(&self.max_function_timeout_s()) {
+            return Err(OptionsError::FunctionTimeout);
+        }
         if self.controllers.is_empty() {
             return Err(OptionsError::NoControllers);
         }

@@ -8,6 +8,7 @@ from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 from botocore.httpsession import URLLib3Session
 from harness import Cluster, create, until
+from principals import allow, create_role, error_of
 
 APP = """
 def handler(event, context):
@@ -141,3 +142,16 @@ def test_messages_outlive_the_controllers(cluster, sqs):
     for node in controllers:
         cluster.wait_restarted(node)
     assert sorted(take(sqs, url, 20), key=int) == [str(number) for number in range(20)]
+
+
+def test_a_fifo_queue_has_large_batches_in_provisioned_mode(cluster, sqs, name):
+    client, url = cluster.client(), sqs.create_queue(QueueName=f"{name}.fifo", Attributes={"FifoQueue": "true", "ContentBasedDeduplication": "true"})["QueueUrl"]
+    create(client, name, {"app.py": "def handler(event, context):\n    print('BATCH', len(event['Records']))\n"}, role=create_role(cluster, "lambda", allow()))
+    for number in range(12):
+        sqs.send_message(QueueUrl=url, MessageBody=str(number), MessageGroupId=str(number))
+    arn = sqs.get_queue_attributes(QueueUrl=url, AttributeNames=["QueueArn"])["Attributes"]["QueueArn"]
+    mapping = {"FunctionName": name, "EventSourceArn": arn, "BatchSize": 12, "MaximumBatchingWindowInSeconds": 20}
+    assert error_of(client.create_event_source_mapping, **mapping)[1] == "Batch size must be less than or equal to 10 for FIFO queues"
+    client.create_event_source_mapping(**mapping, ProvisionedPollerConfig={"MinimumPollers": 2, "MaximumPollers": 2})
+    logs = cluster.client(service="logs")
+    until(lambda: logs.filter_log_events(logGroupName=f"/aws/lambda/{name}", filterPattern='"BATCH 12"')["events"], "one batch with all messages")

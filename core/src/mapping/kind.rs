@@ -265,11 +265,15 @@ impl SourceKind {
         let window: u32 = members
             .get("MaximumBatchingWindowInSeconds")
             .unwrap_or_default();
+        // "For FIFO queues, the max is 10,000 if the event source mapping uses provisioned mode."
+        let pollers: Option<serde_json::Map<String, serde_json::Value>> =
+            members.get("ProvisionedPollerConfig");
+        let is_on_demand = pollers.is_none_or(|pollers| pollers.is_empty());
         match self {
-            Self::Sqs { fifo: true } if size > 10 => Err(invalid(
+            Self::Sqs { fifo: true } if is_on_demand && size > 10 => Err(invalid(
                 "Batch size must be less than or equal to 10 for FIFO queues",
             )),
-            Self::Sqs { fifo: true } if window > 0 => {
+            Self::Sqs { fifo: true } if is_on_demand && window > 0 => {
                 Err(invalid("Batching window is not supported for FIFO queues"))
             }
             Self::Sqs { .. } if size > 10 && window == 0 => Err(invalid(

@@ -14,9 +14,7 @@ use hearth_aws_protocol::ApiError;
 use hearth_core::Arn;
 use hearth_core::function::{ConfigPatch, FunctionConfig, NamedLayers, PackageType};
 use hearth_core::image::NOT_FOR_IMAGES;
-use hearth_core::limits::{
-    ENVIRONMENT_MAX_BYTES, EPHEMERAL_STORAGE_MAX_MIB, LAYERS_MAX, TIMEOUT_MAX_S,
-};
+use hearth_core::limits::{ENVIRONMENT_MAX_BYTES, EPHEMERAL_STORAGE_MAX_MIB, LAYERS_MAX};
 use hearth_core::tenant::{self, TENANCY_CONFIG};
 use hearth_routing::durable::DURABLE_CONFIG;
 use serde_json::{Value, json};
@@ -131,7 +129,7 @@ pub(super) fn of_create(input: CreateFunctionRequest) -> Result<FunctionConfig, 
     config.handler = input.handler;
     config.description = input.description.unwrap_or_default();
     if let Some(timeout) = input.timeout {
-        config.timeout_s = timeout_s(timeout)?;
+        config.timeout_s = unsigned(timeout);
     }
     if let Some(memory) = input.memory_size {
         config.memory_mib = memory_mib(memory)?;
@@ -208,7 +206,7 @@ pub(super) fn of_update(
         handler: input.handler,
         role: input.role,
         description: input.description,
-        timeout_s: input.timeout.map(timeout_s).transpose()?,
+        timeout_s: input.timeout.map(unsigned),
         memory_mib: input.memory_size.map(memory_mib).transpose()?,
         ephemeral_storage_mib: ephemeral_mib(input.ephemeral_storage)?,
         environment,
@@ -321,14 +319,12 @@ fn check_managed(members: &[(&str, bool)]) -> Result<(), ApiError> {
     }
 }
 
-/// Checks the timeout. The model allows the values for managed instances, and ordinary functions
-/// have a lower limit.
-fn timeout_s(seconds: i32) -> Result<u32, ApiError> {
-    let value = unsigned(seconds);
-    if value <= TIMEOUT_MAX_S {
-        return Ok(value);
+/// Checks a timeout against the operator's limit, which is lower than the model's.
+pub(super) fn check_timeout(seconds: Option<i32>, max_s: u32) -> Result<(), ApiError> {
+    match seconds.filter(|seconds| unsigned(*seconds) > max_s) {
+        Some(seconds) => Err(at_most(seconds, "timeout", max_s)),
+        None => Ok(()),
     }
-    Err(at_most(seconds, "timeout", TIMEOUT_MAX_S))
 }
 
 fn memory_mib(mib: i32) -> Result<u32, ApiError> {

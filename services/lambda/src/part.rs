@@ -33,6 +33,8 @@ pub struct Lambda {
     pub url_domain: String,
     /// Whether a function's role must exist and have the permissions that the function needs.
     pub enforce_roles: bool,
+    /// The longest timeout of a function, in seconds.
+    pub timeout_max_s: u32,
 }
 
 impl Lambda {

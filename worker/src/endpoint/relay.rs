@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures::future::join;
+use hearth_core::limits::TIMEOUT_MAX_S;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::sync::Notify;
 
@@ -13,8 +14,8 @@ const BUFFER_BYTES: usize = 8 << 10;
 
 /// The time after which a silent connection ends. A gateway ends idle connections much sooner, so
 /// this is for gateways that vanished. A gateway is silent while a function that it invokes runs,
-/// which takes up to 15 minutes and the wait for a sandbox.
-const IDLE_LIMIT: Duration = Duration::from_secs(1_000);
+/// which takes up to 30 minutes and the wait for a sandbox.
+const IDLE_LIMIT: Duration = Duration::from_secs(TIMEOUT_MAX_S as u64 + 100);
 
 /// The time for which a side may accept no bytes. It equals the time that a gateway gives its
 /// clients. A frozen sandbox accepts none.
@@ -159,7 +160,7 @@ mod tests {
 
         // A gateway is silent while a function runs.
         let (_function, _gateway, mut relaying) = connected();
-        let invocation = Duration::from_secs(930);
+        let invocation = Duration::from_secs(1_830);
         timeout(invocation, &mut relaying).await.unwrap_err();
         timeout(IDLE_LIMIT * 2, relaying).await.unwrap().unwrap();
     }

@@ -41,9 +41,9 @@ pub(crate) struct KeptCounts {
     pub(crate) starting: u32,
 }
 
-/// The time for a sandbox's last invocation, milliseconds: 15 minutes, and a reserve. Credentials
+/// The time for a sandbox's last invocation, milliseconds: 30 minutes, and a reserve. Credentials
 /// and other things that a sandbox gets at its start have to last for that invocation.
-const LAST_MS: u64 = 20 * 60_000;
+const LAST_MS: u64 = 35 * 60_000;
 /// The time over which sandboxes with the same end are replaced, milliseconds.
 const RETIRING_MS: u64 = 100 * 60_000;
 

@@ -95,7 +95,8 @@ fn checks_beyond_the_model_speak_as_aws() {
         refusal(|i| i.snap_start = snap_start("PublishedVersions")),
         "python3.11 is not supported for SnapStart enabled functions."
     );
-    assert!(refusal(|i| i.timeout = Some(901)).ends_with("less than or equal to 900"));
+    let timeout = check_timeout(Some(901), 900).unwrap_err();
+    assert!(timeout.message().ends_with("less than or equal to 900"));
     let variables = |name: &str, value: String| {
         Some(Environment {
             variables: Some([(name.to_owned(), value)].into()),

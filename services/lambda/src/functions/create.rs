@@ -4,6 +4,7 @@
 use crate::codes;
 use crate::control::control_function;
 use crate::names::{function_named, owned};
+use crate::part::lambda;
 use crate::resources::TAGS;
 use crate::{CreateFunctionRequest, FunctionCode, FunctionConfiguration};
 use hearth_aws_protocol::ApiError;
@@ -36,6 +37,7 @@ pub(crate) async fn handle(
     let kms_key = code.source_kms_key_arn.take().filter(|key| !key.is_empty());
     let tags = TAGS.create(input.tags.take())?;
     let code_signing = input.code_signing_config_arn.take();
+    configuration::check_timeout(input.timeout, lambda(cx).timeout_max_s)?;
     let mut config = configuration::of_create(input)?;
     roles::check_role(cx, &function, &config.role)?;
     roles::check_dead_letter(cx, &function, &config.role, config.dead_letter().as_deref())?;

@@ -163,6 +163,7 @@ pub(crate) async fn configuration(
     if together::wants_snapshots(input.snap_start.as_ref()) {
         check_shared(cx, &function, "SnapStart").await?;
     }
+    configurations::check_timeout(input.timeout, lambda(cx).timeout_max_s)?;
     let mut patch = configurations::of_update(input)?;
     if together::is_concerned(&patch) {
         let config = read(cx, &function).await?.latest.config;
