@@ -94,7 +94,10 @@ def test_proxies_keep_the_encoding_of_the_path_and_of_the_response(cluster, rest
     apis, v2 = [(deploy(rest, define(rest, integration)), "/s")], cluster.client(service="apigatewayv2")
     for route, uri in [("ANY /{proxy+}", backend + "/{proxy}"), ("$default", backend)]:
         apis.append((v2.create_api(Name="requests", ProtocolType="HTTP", Target=uri, RouteKey=route)["ApiId"], ""))
-    for api, stage in apis:
+    api = v2.create_api(Name="requests", ProtocolType="HTTP", Target=backend + "/replaced", RouteKey="ANY /{proxy+}")["ApiId"]
+    [integration] = v2.get_integrations(ApiId=api)["Items"]
+    v2.update_integration(ApiId=api, IntegrationId=integration["IntegrationId"], RequestParameters={"overwrite:path": "$request.path"})
+    for api, stage in [*apis, (api, "")]:
         response = send(cluster, api, stage + "/a%20b/%C3%A4?q=1")
         assert (response.status, response.headers["Content-Encoding"], gzip.decompress(response.data)) == (200, "gzip", b"/a%20b/%C3%A4?q=1")
 

@@ -137,7 +137,11 @@ pub(crate) async fn call_function(
         Some(role) => Some(assume_role(cx, role).ok()?),
         None => None,
     };
-    let target = FunctionTarget { arn: function_arn(uri), role: role.as_ref(), source_arn };
+    let target = FunctionTarget {
+        arn: function_arn(uri),
+        role: role.as_ref(),
+        source_arn,
+    };
     let invoked = target.invoke(cx, None, payload).await.ok()?;
     (!invoked.is_error).then_some(invoked.payload)
 }
@@ -153,6 +157,13 @@ async fn fetch(asked: &Asked<'_>, integration: &Integration) -> Response<Bytes> 
     for (name, value) in &asked.path_parameters {
         let value = utf8_percent_encode(value, IN_PATH).to_string();
         uri = uri.replace(&format!("{{{name}}}"), &value);
+    }
+    let rest = &asked.address.rest;
+    if integration.parameters.contains_key("overwrite:path") {
+        uri = with_path(&uri, |_| utf8_percent_encode(rest, IN_PATH).to_string());
+    } else if asked.route_key == "$default" && rest != "/" {
+        // "API Gateway passes the entire request path to your backend endpoint."
+        uri = with_path(&uri, |own| format!("{}{rest}", own.trim_end_matches('/')));
     }
     if let Some(query) = asked.parts.uri.query() {
         uri.push(if uri.contains('?') { '&' } else { '?' });
@@ -192,6 +203,14 @@ async fn fetch(asked: &Asked<'_>, integration: &Integration) -> Response<Bytes> 
         }
         Err(_) => failed(),
     }
+}
+
+/// Replaces the path of a URL. `path` gets the old one, and returns one that starts with a slash.
+fn with_path(url: &str, path: impl FnOnce(&str) -> String) -> String {
+    let (url, query) = url.split_at(url.find('?').unwrap_or(url.len()));
+    let host = url.find("://").map_or(0, |scheme| scheme + 3);
+    let (origin, old) = url.split_at(url[host..].find('/').map_or(url.len(), |end| host + end));
+    format!("{origin}{}{query}", path(old))
 }
 
 /// Calls an action of a service as the integration's role.
