@@ -2,6 +2,7 @@
 //! credentials as Basic authorization. On a development machine every caller may be accepted. The
 //! permissions of a caller are not decided here. gRPC accepts the operator's credentials alone.
 
+mod form;
 pub(crate) mod legacy;
 mod unsigned;
 

@@ -10,12 +10,12 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use futures::FutureExt as _;
 use hearth_aws_client::{Body, Service};
-use hearth_aws_protocol::sigv4::{BodyDigest, CONTENT_SHA256, digest};
+use hearth_aws_protocol::sigv4::{BodyDigest, CONTENT_SHA256, UNSIGNED_PAYLOAD, digest};
 use hearth_aws_protocol::{ApiError, ErrorCode, codes};
 use hearth_core::policy::Policy;
 use hearth_kit::Context;
 use hearth_lambda::errors::too_busy;
-use hearth_s3events::{Followed, configure, is_configuration};
+use hearth_s3events::{Followed, FormUpload, configure, is_configuration};
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE, HeaderMap, HeaderValue, TRANSFER_ENCODING};
 use http::request::Parts;
 use http::{Method, Request, Response};
@@ -24,7 +24,7 @@ use tokio::sync::oneshot;
 use tracing::error;
 
 use crate::app::App;
-use crate::outside::s3::{Address, Document};
+use crate::outside::s3::{Address, Document, encoded_key};
 use crate::outside::xml::{Element, malformed};
 use crate::outside::{self, PolicyWork, keys, lookup, public_access};
 
@@ -98,6 +98,63 @@ pub(crate) async fn send(
         return Box::pin(keys::check_download(app, cx, address, response)).await;
     }
     Ok(response)
+}
+
+/// A request that the gateway builds for an upload form or a website.
+#[derive(Clone, Debug)]
+pub(crate) struct ObjectRequest<'a> {
+    pub(crate) method: Method,
+    pub(crate) bucket: &'a str,
+    pub(crate) key: &'a str,
+    /// The encoded query.
+    pub(crate) query: &'a str,
+    pub(crate) headers: HeaderMap,
+}
+
+impl ObjectRequest<'_> {
+    /// Returns the HTTP request. If it creates an object, its event is `ObjectCreated:Post`.
+    pub(crate) fn with_body(&self, body: Bytes) -> Result<Request<Body>, ApiError> {
+        let mark = if self.query.is_empty() { "" } else { "?" };
+        let url = format!(
+            "/{}/{}{mark}{}",
+            self.bucket,
+            encoded_key(self.key),
+            self.query
+        );
+        let mut request = Request::builder()
+            .method(&self.method)
+            .uri(url)
+            .extension(FormUpload);
+        for (name, value) in &self.headers {
+            request = request.header(name, value);
+        }
+        let request = request
+            .header(CONTENT_SHA256, UNSIGNED_PAYLOAD)
+            .header(CONTENT_LENGTH, body.len());
+        request
+            .body(body.into())
+            .map_err(|error| ApiError::validation(error.to_string()))
+    }
+
+    /// Checks that the caller may send the request.
+    pub(crate) async fn authorize(&self, app: &App, cx: &Context) -> Result<(), ApiError> {
+        let (mut head, _) = self.with_body(Bytes::new())?.into_parts();
+        authorize(app, cx, Address::of(&head, "", &[])?, &mut head)
+            .await
+            .map(drop)
+    }
+
+    /// Authorizes and sends the request.
+    pub(crate) async fn send(
+        &self,
+        app: &Arc<App>,
+        cx: &Context,
+        body: Bytes,
+    ) -> Result<Response<Body>, ApiError> {
+        let (mut head, body) = self.with_body(body)?.into_parts();
+        let address = Box::pin(authorize(app, cx, Address::of(&head, "", &[])?, &mut head)).await?;
+        Box::pin(send(app, cx, &address, Request::from_parts(head, body))).await
+    }
 }
 
 /// Deletes the objects that the caller may delete. As on AWS, the response has an error for each
@@ -281,7 +338,8 @@ fn check_digest(headers: &HeaderMap, body: &[u8]) -> Result<(), ApiError> {
     Err(ApiError::new(code, text))
 }
 
-async fn whole(body: Body) -> Result<Bytes, ApiError> {
+/// Reads a document of the server or of a client.
+pub(crate) async fn whole(body: Body) -> Result<Bytes, ApiError> {
     let read = Limited::new(body, DOCUMENT_MAX_BYTES).collect().await;
     let read = read.map_err(|error| {
         let text = format!("A document for S3 cannot be read: {error}");

@@ -119,9 +119,11 @@ def test_a_presigned_upload_does_not_become_a_copy(cluster, version):
 def test_a_denied_prefix_is_neither_copied_nor_deleted(cluster):
     root = bucket(cluster, "prefixes")
     s3 = user(cluster, "prefixes", allow("*"), deny("s3:*", "arn:aws:s3:::prefixes/hide/*"))("s3")
-    for source in ("//prefixes/hide/it", "/prefixes/hide/it", "%2F%2Fprefixes/hide/it", "prefixes%2Fhid%65/it", "prefixes/open/../hide/it",
+    for source in ("//prefixes/hide/it", "/prefixes/hide/it", "%2F%2Fprefixes/hide/it", "prefixes%2Fhid%65/it",
                    "prefixes/hide/it?versionId=null", "http://host//prefixes/hide/it"):
         assert signed(s3, "PUT", "/prefixes/copy", {"x-amz-copy-source": source})[0] in (400, 403), source
+    # The dots are a part of the key, and there is no such object.
+    assert signed(s3, "PUT", "/prefixes/copy", {"x-amz-copy-source": "prefixes/open/../hide/it"})[0] == 404
     assert signed(s3, "POST", "/prefixes", {"content-type": "multipart/form-data; boundary=b"})[0] == 501
     s3.copy_object(Bucket="prefixes", Key=" a&b\r", CopySource="prefixes/open/it")
     result = s3.delete_objects(Bucket="prefixes", Delete={"Objects": [{"Key": key} for key in ("hide/it", "open/it", " a&b\r")]})

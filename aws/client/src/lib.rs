@@ -42,6 +42,7 @@ mod tests;
 pub use error::ServiceError;
 pub use kms::Kms;
 pub use options::{EndpointOptions, ServicesOptions, ServicesOptionsError};
+pub use pass::has_dot_segment;
 pub use reqwest::Body;
 pub use role::Sender;
 pub use s3::ObjectName;

@@ -33,6 +33,11 @@ const REPLACED: [HeaderName; 9] = [
     HeaderName::from_static("x-amz-security-token"),
 ];
 
+/// Whether a path or a key has `.` or `..` between slashes.
+pub fn has_dot_segment(path: &str) -> bool {
+    path.split('/').any(|segment| matches!(segment, "." | ".."))
+}
+
 impl Services {
     /// Passes a request on. Its address is the path and the query below the endpoint's address. The
     /// header `x-amz-content-sha256` must declare the digest of the body.
@@ -95,6 +100,14 @@ impl Endpoint {
             if let Some(value) = parts.headers.get_mut(AUTHORIZATION) {
                 value.set_sensitive(true);
             }
+        }
+        // The HTTP client would resolve the dots. A server decodes the slashes before it checks the
+        // signature.
+        let path = parts.uri.path().to_owned();
+        if has_dot_segment(&path) {
+            let escaped = format!("/{}", path[1..].replace('/', "%2F"));
+            let uri: Result<Uri, _> = parts.uri.to_string().replacen(&path, &escaped, 1).parse();
+            parts.uri = uri.map_err(|error| unsendable(error.to_string()))?;
         }
         Request::from_parts(parts, body)
             .try_into()

@@ -53,6 +53,14 @@ enum Protocol {
 }
 
 impl OtherService {
+    /// Returns S3, for a request that names no service because it is not signed.
+    pub fn s3() -> Self {
+        Self {
+            name: "s3".to_owned(),
+            protocol: Protocol::S3,
+        }
+    }
+
     /// Returns the service that a request is for, unless it is one of `own`.
     ///
     /// The credential scope names the service. An unsigned request may name one in its target.

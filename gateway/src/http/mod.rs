@@ -4,6 +4,7 @@
 //!   URL, and `grpc` those of a gRPC call.
 //! - `reported` takes the reports of an S3 server about writes.
 //! - `outside` passes requests on to servers outside, and `fronts` serves the addresses of services.
+//! - `public` has the unsigned requests to S3: public objects, upload forms and websites.
 //! - `domains` decides which requests a custom domain receives.
 //! - `sockets` has the WebSockets at these addresses.
 //! - `authorization_cache` has the invocations that policies have allowed.
@@ -30,6 +31,7 @@ mod invoke_stream;
 pub(crate) mod metrics;
 mod origin;
 mod outside;
+mod public;
 mod reported;
 mod sending;
 pub(crate) mod server;

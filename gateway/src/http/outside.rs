@@ -14,8 +14,8 @@ use hearth_aws_protocol::other_service::OtherService;
 use hearth_aws_protocol::sigv4::{CONTENT_SHA256, Chunks, StreamedBody, UNSIGNED_PAYLOAD};
 use hearth_kit::{Asked, Context};
 use http::header::{
-    ACCESS_CONTROL_REQUEST_METHOD, CONTENT_ENCODING, CONTENT_LENGTH, EXPECT, HeaderName,
-    HeaderValue, TRANSFER_ENCODING,
+    ACCESS_CONTROL_REQUEST_METHOD, CONNECTION, CONTENT_ENCODING, CONTENT_LENGTH, EXPECT,
+    HeaderName, HeaderValue, TRANSFER_ENCODING,
 };
 use http::request::Parts;
 use http::{Method, Request, Response};
@@ -24,11 +24,14 @@ use hyper::body::{Body as _, Frame, Incoming};
 
 use super::audit::Seen;
 use super::invoke::trace;
+use super::public::form::{self, FormRequest};
+use super::public::{self, AnonymousClient, website};
 use super::service::{Client, Handled, full};
 use super::signed::{self, Refused};
 use super::{body, origin};
 use crate::app::App;
 use crate::buckets::{self, AuthorizedAddress};
+use crate::outside::website::PageRequest;
 use crate::outside::{self, json, s3};
 use crate::platform;
 
@@ -46,6 +49,72 @@ type Outside = (&'static str, Service);
 pub(super) fn of(app: &App, parts: &Parts) -> Option<Outside> {
     let services = &app.lambda.events.services;
     outside::of(parts).filter(|(_, service)| services.has(*service))
+}
+
+/// Whether a request without a signature names a bucket, by its host or its path.
+pub(super) fn is_unsigned_s3(app: &App, parts: &Parts) -> bool {
+    let names_bucket =
+        || address(app, parts).is_ok_and(|address| public::is_bucket_name(&address.bucket));
+    public::is_unsigned(parts) && app.lambda.events.services.has(Service::S3) && names_bucket()
+}
+
+fn address(app: &App, parts: &Parts) -> Result<s3::Address, ApiError> {
+    let origin = origin::of(parts);
+    let host = origin.split_once("://").map_or("", |(_, host)| host);
+    let advertised = app.options.advertise.split(':').next().unwrap_or_default();
+    s3::Address::of(
+        parts,
+        host,
+        &["localhost", app.options.url_domain.as_str(), advertised],
+    )
+}
+
+/// Serves a request at a website or an upload form. Returns `None` for all other requests.
+async fn browser_request(
+    app: &Arc<App>,
+    client: Client<'_>,
+    head: &Parts,
+    body: &mut Incoming,
+    asked: &Asked,
+    seen: &mut Seen,
+) -> Option<Response<Body>> {
+    let address = address(app, head)
+        .ok()
+        .filter(|_| public::is_unsigned(head))?;
+    let bucket = &address.bucket;
+    if website::is_host(&asked.origin) && head.method != Method::OPTIONS {
+        seen.operation = Some("Website");
+        let client = AnonymousClient {
+            source: client.ip,
+            head,
+            bucket,
+        };
+        let cx = client.context(app, asked.clone()).await;
+        let request = PageRequest {
+            origin: &asked.origin,
+            key: &address.key,
+        };
+        return Some(website::serve(app, cx, request, &address, head).await);
+    }
+    let boundary = form::boundary(head).filter(|_| address.key.is_empty())?;
+    seen.operation = Some("PostObject");
+    let request = FormRequest {
+        app,
+        client,
+        head,
+        bucket,
+        asked: asked.clone(),
+    };
+    let response = request.upload(boundary, body, seen).await;
+    let mut response = response.unwrap_or_else(|error| {
+        OtherService::s3()
+            .failure(&error, &asked.id)
+            .map(Body::from)
+    });
+    response
+        .headers_mut()
+        .extend(request.cors_headers().await.unwrap_or_default());
+    Some(response)
 }
 
 /// Answers one request.
@@ -104,6 +173,18 @@ async fn object(
         origin: origin::of(&parts),
         trace_id: trace(&parts.headers).id.to_owned(),
     };
+    if let Some(mut response) = Box::pin(browser_request(
+        app, client, &parts, &mut body, &asked, seen,
+    ))
+    .await
+    {
+        if !body::drain(&mut body).await {
+            response
+                .headers_mut()
+                .insert(CONNECTION, HeaderValue::from_static("close"));
+        }
+        return Ok(response);
+    }
     let prepared = prepare(app, (client, is_preflight), &mut parts, (asked, seen)).await;
     let (streamed, authorized) = match prepared {
         Ok(prepared) => prepared,
@@ -145,13 +226,23 @@ async fn prepare(
     parts: &mut Parts,
     (asked, seen): (Asked, &mut Seen),
 ) -> Result<(StreamedBody, Option<(Context, AuthorizedAddress)>), ApiError> {
-    let host = asked.origin.split_once("://").map_or("", |(_, host)| host);
-    let advertised = app.options.advertise.split(':').next().unwrap_or_default();
-    let domains = ["localhost", app.options.url_domain.as_str(), advertised];
-    let mut address = s3::Address::of(parts, host, &domains)?;
+    let mut address = address(app, parts)?;
     if is_preflight {
         address.canonicalize(parts)?;
         return Ok((StreamedBody::Plain(UNSIGNED_PAYLOAD.to_owned()), None));
+    }
+    if public::is_unsigned(parts) {
+        let client = AnonymousClient {
+            source: client.ip,
+            head: parts,
+            bucket: &address.bucket,
+        };
+        let cx = client.context(app, asked).await?;
+        let address = buckets::authorize(app, &cx, address, parts).await?;
+        return Ok((
+            StreamedBody::Plain(UNSIGNED_PAYLOAD.to_owned()),
+            Some((cx, address)),
+        ));
     }
     let old = app.auth.presigned(parts, &address.sent_path, app.unix_ms());
     let claimed = old.unwrap_or_else(|| app.auth.begin("s3", parts, app.unix_ms()))?;

@@ -32,6 +32,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use hearth_aws_client::Service;
 use hearth_aws_protocol::other_service::OtherService;
 use hearth_aws_protocol::protocol::rest_json::encode_error;
 use hearth_aws_protocol::wire::Route;
@@ -255,6 +256,10 @@ async fn handle(
         }
         seen.service = "other";
         return other((&service, own), &parts, &mut body, request_id).await;
+    }
+    if outside::is_unsigned_s3(app, &parts) {
+        let asked = (("s3", Service::S3), &OtherService::s3(), client);
+        return Box::pin(outside::handle(app, asked, (parts, body), request_id, seen)).await;
     }
     seen.service = "lambda";
     let is_of_page = parts.headers.contains_key(ORIGIN);

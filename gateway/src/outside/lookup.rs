@@ -174,7 +174,7 @@ async fn stream_key(app: &App, name: &str) -> Result<Option<String>, ApiError> {
 
 /// Returns a subresource of a bucket or an object. It is empty if it does not exist, and `None` if
 /// the server does not tell it.
-pub(super) async fn s3_document(app: &App, path: &str) -> Result<Option<Element>, ApiError> {
+pub(crate) async fn s3_document(app: &App, path: &str) -> Result<Option<Element>, ApiError> {
     let request = s3_request(Method::GET, path)?;
     Ok(match fetch(app, Service::S3, request).await? {
         (StatusCode::OK, body) => Element::parse(&body).ok(),

@@ -9,11 +9,13 @@
 //! - `tokens` binds shard iterators to their streams.
 //! - `lookup` reads tags and key schemas for condition keys.
 //! - `public_access` enforces the settings of buckets against public policies.
+//! - `form` has the policies of upload forms, and `website` the rules of static websites.
 //! - `keys` enforces KMS keys, and `work` limits the work of policies.
 
 mod document;
 mod dynamodb;
 mod expression;
+pub(crate) mod form;
 pub(crate) mod json;
 pub(crate) mod keys;
 mod kinesis;
@@ -26,17 +28,18 @@ mod s3_access;
 mod s3_actions;
 mod sqs;
 mod tokens;
+pub(crate) mod website;
 mod work;
 pub(crate) mod xml;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use hearth_aws_client::{Body, Service};
+use hearth_aws_client::{Body, Service, has_dot_segment};
 use hearth_aws_protocol::{ApiError, codes, sigv4};
 use hearth_core::ids::AccountId;
 use hearth_core::policy::{KNOWN, Policy};
-use hearth_kit::{Context, Question, authority};
+use hearth_kit::{Context, Identity, Question, authority};
 use http::request::Parts;
 use http::{Request, Response};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
@@ -104,7 +107,7 @@ pub(crate) fn of(parts: &Parts) -> Option<(&'static str, Service)> {
     named(&sigv4::claimed_service(parts)?)
 }
 
-fn encoded(text: &str) -> String {
+pub(crate) fn encoded(text: &str) -> String {
     utf8_percent_encode(text, ESCAPED).to_string()
 }
 
@@ -248,7 +251,7 @@ impl Needed {
         owner: &AccountId,
         cx: &Context,
     ) -> Result<Option<Arc<Policy>>, ApiError> {
-        let is_decisive = if cx.account() == owner {
+        let is_decisive = if is_member(cx, owner) {
             !cx.caller.is_root()
         } else {
             // Only the owner's account may read and change the policy itself.
@@ -262,6 +265,11 @@ impl Needed {
             _ => Ok(None),
         }
     }
+}
+
+/// Whether the caller is a principal of the account that owns the servers' resources.
+fn is_member(cx: &Context, owner: &AccountId) -> bool {
+    cx.account() == owner && cx.caller.identity != Identity::Anonymous
 }
 
 /// Whether policies decide about a caller. The root of the servers' account has all permissions.
@@ -303,6 +311,15 @@ pub(crate) async fn authorize_part(
     let (owner, services) = (app.auth.root(), &app.lambda.events.services);
     let mut with_keys = BTreeMap::new();
     for mut one in needed {
+        // Another server, or a proxy before it, may resolve such a key to one that was not authorized.
+        if one.action.starts_with("s3:")
+            && has_dot_segment(&one.resource)
+            && !keys::is_embedded(app, Service::S3)
+        {
+            let text =
+                "A key with '.' or '..' between slashes cannot be sent to an external server.";
+            return Err(ApiError::validation(text));
+        }
         let is_reachable = |resource: &&Resource| {
             let is_shared = matches!(resource, Resource::Bucket(_));
             services.is_outside(resource.service()) && (is_shared || cx.account() == owner)
@@ -318,7 +335,7 @@ pub(crate) async fn authorize_part(
         }
         let policy = one.policy(owner, cx).await?;
         let policy = policy.as_deref();
-        if cx.account() != owner
+        if !is_member(cx, owner)
             && let Some(Resource::Bucket(bucket)) = &one.tagged
             && let Some(policy) = policy
         {

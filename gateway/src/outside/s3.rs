@@ -43,7 +43,7 @@ const NEUTRAL: [&str; 7] = [
 /// The longest key, in bytes.
 const KEY_MAX_BYTES: usize = 1_024;
 
-fn invalid_argument(text: impl Into<String>) -> ApiError {
+pub(crate) fn invalid_argument(text: impl Into<String>) -> ApiError {
     ApiError::new(ErrorCode::new("InvalidArgument", 400), text)
 }
 
@@ -106,7 +106,7 @@ impl Object {
     }
 }
 
-fn encoded_key(key: &str) -> String {
+pub(crate) fn encoded_key(key: &str) -> String {
     encoded(key).replace("%2F", "/")
 }
 
@@ -198,21 +198,15 @@ impl Address {
     }
 }
 
-/// Rejects a bucket or a key that a server could read as another one. HTTP clients resolve `.` and
-/// `..` between slashes, also if they are escaped.
+/// Rejects a bucket that a server could read as another one, and a key that is too long.
 pub(super) fn validate(bucket: &str, key: &str) -> Result<(), ApiError> {
-    let is_resolved = |part: &str| matches!(part, "." | "..");
-    if is_resolved(bucket) || resource::name("Bucket", bucket).is_err() {
+    if matches!(bucket, "." | "..") || resource::name("Bucket", bucket).is_err() {
         let code = ErrorCode::new("InvalidBucketName", 400);
         return Err(ApiError::new(code, "The specified bucket is not valid."));
     }
     if key.len() > KEY_MAX_BYTES {
         let code = ErrorCode::new("KeyTooLongError", 400);
         return Err(ApiError::new(code, "Your key is too long"));
-    }
-    if key.split('/').any(is_resolved) {
-        let text = "A key with '.' or '..' between slashes cannot be passed on.";
-        return Err(ApiError::validation(text));
     }
     Ok(())
 }

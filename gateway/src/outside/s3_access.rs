@@ -204,8 +204,8 @@ impl Address {
     fn needed_for_bucket(&self, parts: &Parts) -> Result<Vec<Needed>, ApiError> {
         let headers = &parts.headers;
         if parts.method == Method::POST {
-            // The key of a form is in its body, and the form has its own signature.
-            let text = "Uploads with the method POST are not supported. Use a presigned PUT.";
+            let text =
+                "An upload form has its signature in its fields, not in a header or the URL.";
             return Err(ApiError::not_implemented(text));
         }
         let usual = ("", "ListBucket", "CreateBucket", "DeleteBucket");

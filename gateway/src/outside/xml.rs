@@ -117,6 +117,13 @@ impl Element {
     }
 
     /// Writes the content and the end tag.
+    /// Returns the text of a document without a namespace.
+    pub(crate) fn plain_document(&self) -> String {
+        let mut out = format!("<{}>", self.name);
+        self.write_content(&mut out);
+        out
+    }
+
     fn write_content(&self, out: &mut String) {
         if self.children.is_empty() {
             // Parsers would change a literal carriage return to a line feed.

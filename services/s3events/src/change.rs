@@ -2,8 +2,11 @@
 //! <https://docs.aws.amazon.com/AmazonS3/latest/userguide/notification-how-to-event-types-and-destinations.html>
 
 use http::Method;
-use http::header::CONTENT_TYPE;
 use http::request::Parts;
+
+/// The extension of a request that the gateway sends for an upload form.
+#[derive(Clone, Copy, Debug)]
+pub struct FormUpload;
 
 pub(crate) const PUT: &str = "ObjectCreated:Put";
 pub(crate) const COPY: &str = "ObjectCreated:Copy";
@@ -60,15 +63,17 @@ impl Change {
             .iter()
             .all(|name| PLAIN.contains(name) || is_header(name));
         if key.is_empty() {
-            let form = head.headers.get(CONTENT_TYPE);
-            let is_form = form.is_some_and(|form| form.as_bytes().starts_with(b"multipart/form"));
             return match *method {
                 Method::DELETE if is_plain => Some(Self::Bucket),
                 Method::PUT | Method::DELETE if names.contains(&"policy") => Some(Self::Policy),
                 Method::POST if names.contains(&"delete") => Some(Self::Objects),
-                Method::POST if is_form => Some(Self::Object("ObjectCreated:Post")),
                 _ => None,
             };
+        }
+        let is_last = *method == Method::PUT && is_plain
+            || *method == Method::POST && names.contains(&"uploadId");
+        if is_last && head.extensions.get::<FormUpload>().is_some() {
+            return Some(Self::Object("ObjectCreated:Post"));
         }
         let mut known = OF_OBJECTS.iter();
         let known = known.find(|(of, name, _)| of == method && names.contains(name));

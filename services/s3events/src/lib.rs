@@ -29,6 +29,7 @@ use std::sync::{Arc, LazyLock};
 use hearth_aws_protocol::model::Model;
 use hearth_kit::{Context, Error, Service, Watched};
 
+pub use change::FormUpload;
 pub use configure::{configure, is_configuration};
 pub use follow::Followed;
 pub use policy::policy_of;

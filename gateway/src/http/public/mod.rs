@@ -1,0 +1,97 @@
+//! Requests to S3 without a signature in their head: those that a bucket policy allows to everybody,
+//! upload forms (`form`) and static websites (`website`).
+
+pub(super) mod form;
+pub(super) mod website;
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use hearth_aws_protocol::ApiError;
+use hearth_core::policy::{KNOWN, Request};
+use hearth_kit::authority::Facts;
+use hearth_kit::{Asked, Caller, Context, Judge, Permissions, Question};
+use http::header::{AUTHORIZATION, REFERER, USER_AGENT};
+use http::request::Parts;
+
+use crate::app::App;
+use crate::platform;
+
+/// Whether the head of a request has no part of a signature.
+pub(super) fn is_unsigned(parts: &Parts) -> bool {
+    let query = parts.uri.query().unwrap_or_default();
+    !parts.headers.contains_key(AUTHORIZATION) && !query.contains("X-Amz-Credential")
+}
+
+/// Whether a name follows S3's rules for new buckets, and is not the date that starts a path of Lambda.
+pub(super) fn is_bucket_name(name: &str) -> bool {
+    let is_valid = |byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'.');
+    let is_date =
+        name.len() == 10 && name.starts_with("20") && name.split('-').map(str::len).eq([4, 2, 2]);
+    let is_other_host = [".execute-api", ".lambda-url"]
+        .iter()
+        .any(|label| name.contains(label));
+    (3..=63).contains(&name.len()) && name.bytes().all(is_valid) && !is_date && !is_other_host
+}
+
+/// An anonymous client of S3.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct AnonymousClient<'a> {
+    pub(super) source: IpAddr,
+    pub(super) head: &'a Parts,
+    pub(super) bucket: &'a str,
+}
+
+impl AnonymousClient<'_> {
+    /// Returns a context that has only what the bucket's policy allows to everybody.
+    ///
+    /// # Errors
+    /// The bucket has no policy. So anonymous clients cause no request to the server for other buckets.
+    pub(super) async fn context(self, app: &Arc<App>, asked: Asked) -> Result<Context, ApiError> {
+        let mut caller = Caller::anonymous(app.auth.root().clone());
+        caller.source = Some(self.source);
+        let mut cx = platform::context(app, &caller, asked);
+        hearth_s3events::policy_of(&cx, self.bucket)
+            .await?
+            .ok_or_else(denied)?;
+        let mut facts = Facts::of_anybody(caller.source, (&cx.region, app.unix_ms()));
+        facts.add("aws:principaltype", "Anonymous");
+        facts.add("aws:principalaccount", "anonymous");
+        for key in ["aws:resourceaccount", "s3:resourceaccount"] {
+            facts.add(key, caller.account.as_str());
+        }
+        for (key, header) in [("aws:referer", REFERER), ("aws:useragent", USER_AGENT)] {
+            facts.add(KNOWN, key);
+            if let Some(value) = self.head.headers.get(header) {
+                facts.add(key, String::from_utf8_lossy(value.as_bytes()));
+            }
+        }
+        cx.permissions = Permissions::decided_by(PublicPermissions(facts));
+        Ok(cx)
+    }
+}
+
+fn denied() -> ApiError {
+    ApiError::access_denied("Access Denied")
+}
+
+/// The permissions of everybody, with the condition keys of one client.
+struct PublicPermissions(Facts);
+
+impl Judge for PublicPermissions {
+    fn check(&self, question: &Question<'_>) -> Result<(), ApiError> {
+        self.is_let(question).then_some(()).ok_or_else(denied)
+    }
+
+    fn is_let(&self, question: &Question<'_>) -> bool {
+        let request = Request {
+            callers: &["anonymous"],
+            action: question.action,
+            resource: question.resource,
+            context: &[&self.0.context(), question.context].concat(),
+        };
+        question
+            .policy
+            .is_some_and(|policy| policy.allows(&request))
+    }
+}
