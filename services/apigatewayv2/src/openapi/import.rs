@@ -62,7 +62,12 @@ pub(super) fn read(
 fn renamed(from: &Value, names: &[(&str, &str)]) -> Object {
     let members = names.iter().filter_map(|(theirs, ours)| {
         let value = from.get(theirs).filter(|value| !value.is_null())?;
-        Some(((*ours).to_owned(), value.clone()))
+        // YAML reads an unquoted version such as `2.0` as a number.
+        let value = match value.as_f64().filter(|_| ours.ends_with("FormatVersion")) {
+            Some(version) => format!("{version:.1}").into(),
+            None => value.clone(),
+        };
+        Some(((*ours).to_owned(), value))
     });
     members.collect()
 }
