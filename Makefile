@@ -29,7 +29,7 @@ SEEDS ?= 20
 FROM ?= 1
 JOBS ?= $(shell nproc)
 
-.PHONY: help demo test test-rust test-v2 test-e2e test-runtimes test-packs test-extremes test-brokers test-faults test-upgrade test-k8s test-sdks test-apps test-sim sim sim-one sim-same sim-mutants sim-build check fix bench bench-cold bench-control bench-overload bench-functions bench-events bench-apis bench-metering bench-metrics bench-rules bench-sqs bench-latency bench-deployments bench-idle-apis bench-vpc bench-authorization bench-report bench-compare old chaos soak-events fuzz fuzz-parsers setup lints runtimes
+.PHONY: help demo test test-rust test-v2 test-e2e test-runtimes test-packs test-extremes test-brokers test-faults test-stacks test-upgrade test-k8s test-sdks test-apps test-sim sim sim-one sim-same sim-mutants sim-build check fix bench bench-cold bench-control bench-overload bench-functions bench-events bench-apis bench-metering bench-metrics bench-rules bench-sqs bench-latency bench-deployments bench-idle-apis bench-vpc bench-authorization bench-report bench-compare old chaos soak-events fuzz fuzz-parsers setup lints runtimes
 
 help:
 	@echo "make demo    build, start a 3/2/2 cluster, deploy and invoke a function with boto3 and the AWS CLI, kill all of it"
@@ -39,6 +39,7 @@ help:
 	@echo "make test-extremes  functions of 15 minutes, 10 GB of memory, 10 GB of disk (16 minutes, root)"
 	@echo "make test-brokers  Apache Kafka, RabbitMQ, S3 and Kinesis as event sources, with real servers, which it installs (root)"
 	@echo "make test-faults  nodes killed, stopped, drained and restarted under load; make chaos: in network namespaces"
+	@echo "make test-stacks  updates and rollbacks of all resource types that have a case, compared with fresh stacks (root)"
 	@echo "make test-upgrade OLD=commit   nodes of that commit are replaced one by one by those of this tree, under load (root)"
 	@echo "make test-k8s VALUES=file   the chart on the cluster of Kubernetes that KUBECONFIG names; says what it needs"
 	@echo "make test-apps APPS=folder   a collection of real applications, with the runner in its folder"
@@ -164,6 +165,10 @@ test-apps: runtimes
 test-sdks: runtimes
 	$(call install_runtimes,nodejs22.x)
 	$(PYTEST) $(SDKS:%=tests/e2e/test_%.py)
+
+# `make test` has only the most used resource types.
+test-stacks: runtimes
+	HEARTH_STACK_TYPES=. $(PYTEST) -s tests/e2e/test_stack_updates.py
 
 test-faults: runtimes
 	scripts/build-examples

@@ -141,7 +141,7 @@ async fn create_resource(
     let properties = object(&input.desired_state, "DesiredState")?;
     let unknown = properties
         .keys()
-        .find(|name| !schema.properties.contains(name));
+        .find(|name| !schema.properties.contains_key(*name));
     if let Some(name) = unknown {
         let text = format!("Model validation failed (#: extraneous key [{name}] is not permitted)");
         return Err(invalid(text));

@@ -1,6 +1,5 @@
 //! The definition that a request gives to a stack: template, parameters, tags and capabilities.
 
-use std::cell::RefCell;
 use std::collections::BTreeMap;
 
 use hearth_kit::requests::GetParameter;
@@ -10,7 +9,7 @@ use crate::documents::{Definition, Stack};
 use crate::model::{Parameter as Given, Tag, codes};
 use crate::parameters::{self, Parameter};
 use crate::scope::Scope;
-use crate::template::Template;
+use crate::template::{Declared, Template};
 use crate::text::Text;
 use crate::types::Types;
 use crate::{invalid, macros, source};
@@ -91,7 +90,7 @@ pub(crate) async fn prepare(
     for (name, value) in made {
         values.entry(name).or_insert(value);
     }
-    check(cx, &template, &values)?;
+    check(cx, stack, &template, &values)?;
     for needed in template.capabilities().0 {
         if !has(&needed) && !has("CAPABILITY_NAMED_IAM") {
             return Err(missing(&needed));
@@ -142,6 +141,7 @@ fn unknown(name: &str, value: &str, is_stack: bool) -> Error {
 /// Checks a template. A resource that does not exist by its condition may be of any type.
 fn check(
     cx: &Context,
+    stack: Option<&Stack>,
     template: &Template,
     parameters: &BTreeMap<String, Parameter>,
 ) -> Result<(), Error> {
@@ -149,21 +149,18 @@ fn check(
         parameters: parameters.clone(),
         ..Definition::default()
     };
-    let scope = Scope {
-        stack: &Stack::default(),
-        region: &cx.region,
-        account: cx.account().as_str(),
-        template,
-        definition: &definition,
-        physical: &BTreeMap::new(),
-        exports: &BTreeMap::new(),
-        is_preview: true,
-        conditions: RefCell::default(),
-        output: Default::default(),
-    };
+    let unnamed = Stack::default();
+    let scope = Scope::without_resources(cx, stack.unwrap_or(&unnamed), template, &definition);
     template.check(Types::all(), |condition| {
         scope.holds(Some(condition)).unwrap_or(true)
-    })
+    })?;
+    // A condition that cannot be evaluated fails the operation before its first step.
+    let exists = |one: &Declared<'_>| scope.holds(one.condition()) == Ok(true);
+    for declared in template.resources().filter(exists) {
+        declared.policy("DeletionPolicy", &scope)?;
+        declared.policy("UpdateReplacePolicy", &scope)?;
+    }
+    Ok(crate::assertions::check(&scope)?)
 }
 
 fn missing(capability: &str) -> Error {

@@ -7,7 +7,7 @@
 //! Templates, parameters, outputs and attributes may have secrets, and services quote inputs in their
 //! errors. So all of these are in the secret parts of the documents.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use hearth_core::iam::SessionAttributes;
 use hearth_kit::{Found, Stored, Watched};
@@ -87,6 +87,8 @@ pub(crate) struct Settings {
     pub(crate) origin: String,
     /// The ids of the stack that this one is nested in, and of the outermost one.
     pub(crate) parent: Option<(String, String)>,
+    /// Whether a nested stack keeps its old resources until the update of its parent is complete.
+    pub(crate) is_cleanup_deferred: bool,
 }
 
 /// The template of a stack with its parameters.
@@ -260,6 +262,13 @@ pub(crate) struct Physical {
     /// The digest of each property, to find changes.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) digests: BTreeMap<String, String>,
+    /// The entries that the stack has set in the lists that others add to as well, such as tags.
+    /// `None`: the record does not know them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) entries: Option<BTreeMap<String, BTreeSet<String>>>,
+    /// The handles of the updates that have failed since the last complete one.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) attempts: Vec<Map<String, Value>>,
 }
 
 /// An event of a stack. The names of documents are in the order of time, the newest first.

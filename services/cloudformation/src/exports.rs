@@ -1,15 +1,18 @@
 //! The outputs that stacks export, and the stacks that import them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use hearth_kit::{Context, Error};
+use hearth_kit::{Context, Error, Found};
+use serde_json::{Map, Value};
 
 use crate::documents::{Output, Stack};
-use crate::functions::references;
+use crate::functions::{Unresolved, function, resolve, text};
 use crate::invalid;
 use crate::model::{
     Export, ListExportsInput, ListExportsOutput, ListImportsInput, ListImportsOutput,
 };
+use crate::run::Run;
+use crate::scope::Scope;
 use crate::template::Template;
 
 /// Returns the values of all exports of the account by name. This gateway knows the stacks that export
@@ -22,7 +25,9 @@ pub(crate) async fn all(cx: &Context) -> Result<BTreeMap<String, String>, Error>
     stacks.retain(|(_, stack)| stack.outputs.iter().any(|output| output.export.is_some()));
     let names: Vec<&str> = stacks.iter().map(|(name, _)| name.as_str()).collect();
     let found = cx.get_all::<Stack>(&names).await?;
-    let outputs = found.into_iter().flat_map(|found| found.value.outputs);
+    let stacks = found.into_iter().map(|found| found.value);
+    let stacks = stacks.filter(|stack| stack.status != "DELETE_IN_PROGRESS");
+    let outputs = stacks.flat_map(|stack| stack.outputs);
     let exported = |output: Output| Some((output.export?, output.value));
     Ok(outputs.filter_map(exported).collect())
 }
@@ -33,7 +38,7 @@ pub(crate) async fn list_exports(
     _: ListExportsInput,
 ) -> Result<ListExportsOutput, Error> {
     let mut exports = Vec::new();
-    cx.each("", |found: hearth_kit::Found<Stack>| {
+    cx.each("", |found: Found<Stack>| {
         let stack = found.value;
         exports.extend(stack.outputs.into_iter().filter_map(|output| {
             Some(Export {
@@ -50,50 +55,99 @@ pub(crate) async fn list_exports(
     })
 }
 
-/// Returns the names of the stacks that import a value.
-pub(crate) async fn importers(cx: &Context, export: &str) -> Result<Vec<String>, Error> {
-    let mut found = Vec::new();
-    for (name, stack) in cx.platform.mirror().all::<Stack>(cx.account(), "") {
-        let text = stack.current.processed.load(cx, stack.unique()).await?;
-        // Most templates import nothing.
-        if !text.contains("Fn::ImportValue") {
-            continue;
-        }
-        let template = Template::read(&text)?;
-        if imports(template.root(), export) {
-            found.push(name);
-        }
-    }
-    Ok(found)
-}
-
-/// Whether a value imports an export. A name that functions make counts if it may be the one.
-fn imports(value: &serde_json::Value, export: &str) -> bool {
-    use serde_json::Value;
-    match value {
-        Value::Array(items) => items.iter().any(|item| imports(item, export)),
-        Value::Object(members) => members.iter().any(|(name, value)| {
-            if name != "Fn::ImportValue" {
-                return imports(value, export);
+/// Returns the names of the stacks that import each value. A running operation counts with both of
+/// its templates.
+async fn importers(cx: &Context) -> Result<BTreeMap<String, BTreeSet<String>>, Error> {
+    let mut stacks = Vec::new();
+    cx.each("", |found: Found<Stack>| stacks.push(found.value))
+        .await?;
+    let mut importers: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
+    // A stack whose creation was rolled back has a template, but no resources.
+    for stack in stacks
+        .iter()
+        .filter(|one| one.status != "ROLLBACK_COMPLETE")
+    {
+        let target = stack.operation.as_ref().map(|operation| &operation.target);
+        for definition in std::iter::once(&stack.current).chain(target) {
+            let text = definition.processed.load(cx, stack.unique()).await?;
+            // Most templates import nothing.
+            if !text.contains("ImportValue") {
+                continue;
             }
-            match value {
-                Value::String(name) => name == export,
-                made => {
-                    // The fixed parts of a made name must be in the export's.
-                    let pattern = made
-                        .get("Fn::Sub")
-                        .and_then(Value::as_str)
-                        .unwrap_or_default();
-                    let parts = pattern
-                        .split("${")
-                        .map(|part| part.rsplit('}').next().unwrap_or(part));
-                    !references(made).is_empty()
-                        && parts.into_iter().all(|part| export.contains(part))
+            let template = Template::read(&text)?;
+            let scope = Scope::without_resources(cx, stack, &template, definition);
+            let mut names = Vec::new();
+            let sections = ["Resources", "Outputs"].map(|name| template.section(name));
+            for declared in sections.into_iter().flat_map(Map::values) {
+                if scope.holds(declared["Condition"].as_str()) != Ok(false) {
+                    collect_imports(declared, &scope, &mut names);
                 }
             }
-        }),
-        _ => false,
+            for name in names {
+                let users = importers.entry(name).or_default();
+                users.insert(stack.name.clone());
+            }
+        }
     }
+    Ok(importers)
+}
+
+/// Adds the names of the exports that a value imports. Such names cannot depend on resources.
+fn collect_imports(value: &Value, scope: &Scope<'_>, names: &mut Vec<String>) {
+    let children: Vec<&Value> = match value {
+        Value::Array(items) => items.iter().collect(),
+        Value::Object(members) => match function(members) {
+            Some(("Fn::ImportValue", name)) => {
+                names.extend(resolve(name, scope).ok().flatten().as_ref().map(text));
+                vec![name]
+            }
+            Some(("Fn::If", arguments)) => match scope.holds(arguments[0].as_str()) {
+                Ok(holds) if arguments[0].is_string() => {
+                    vec![&arguments[if holds { 1 } else { 2 }]]
+                }
+                _ => vec![arguments],
+            },
+            _ => members.values().collect(),
+        },
+        _ => Vec::new(),
+    };
+    for child in children {
+        collect_imports(child, scope, names);
+    }
+}
+
+/// Returns the reason why a stack cannot have these outputs: another stack imports a value that they
+/// change or lack.
+///
+/// # Errors
+/// The controllers do not respond.
+pub(crate) async fn conflict(
+    cx: &Context,
+    stack: &Stack,
+    outputs: &[Output],
+) -> Result<Option<String>, Error> {
+    let changed = stack.outputs.iter().filter_map(|old| {
+        let verb = match outputs.iter().find(|new| new.export == old.export) {
+            Some(new) if new.value == old.value => return None,
+            Some(_) => "updated",
+            None => "deleted",
+        };
+        Some((old.export.as_ref()?, verb))
+    });
+    let changed: Vec<(&String, &str)> = changed.collect();
+    if changed.is_empty() {
+        return Ok(None);
+    }
+    let importers = importers(cx).await?;
+    Ok(changed.into_iter().find_map(|(export, verb)| {
+        let user = importers
+            .get(export)?
+            .iter()
+            .find(|user| **user != stack.name)?;
+        Some(format!(
+            "Export {export} cannot be {verb} as it is in use by {user}"
+        ))
+    }))
 }
 
 /// Lists the stacks that import a value.
@@ -102,7 +156,7 @@ pub(crate) async fn list_imports(
     input: ListImportsInput,
 ) -> Result<ListImportsOutput, Error> {
     let export = input.export_name;
-    let imports = importers(cx, &export).await?;
+    let imports = Vec::from_iter(importers(cx).await?.remove(&export).unwrap_or_default());
     if imports.is_empty() {
         return Err(invalid(format!(
             "Export '{export}' is not imported by any stack."
@@ -112,4 +166,47 @@ pub(crate) async fn list_imports(
         imports: Some(imports),
         next_token: None,
     })
+}
+
+/// Returns the outputs of the stack.
+pub(crate) fn outputs(run: &Run<'_>) -> Result<Vec<Output>, String> {
+    let physical = run.physical();
+    let scope = run.scope(&physical, false);
+    let failed = |error: Unresolved| match error {
+        Unresolved::Wrong(text) => text,
+        Unresolved::Waits(name) => format!(
+            "Template format error: Unresolved resource dependencies [{name}] in the Outputs block of the template"
+        ),
+    };
+    let mut outputs = Vec::new();
+    for (name, declared) in run.template.section("Outputs") {
+        let condition = declared.get("Condition").and_then(Value::as_str);
+        if !scope.holds(condition).map_err(failed)? {
+            continue;
+        }
+        let member = |value: Option<&Value>| -> Result<Option<String>, String> {
+            let value = value.map(|value| resolve(value, &scope).map_err(failed));
+            Ok(value.transpose()?.flatten().as_ref().map(text))
+        };
+        let export = member(declared.get("Export").and_then(|export| export.get("Name")))?;
+        if let Some(export) = &export
+            && run.exports.contains_key(export)
+            && !run
+                .stack
+                .outputs
+                .iter()
+                .any(|own| own.export.as_ref() == Some(export))
+        {
+            return Err(format!(
+                "Export with name {export} is already exported by another stack."
+            ));
+        }
+        outputs.push(Output {
+            name: name.clone(),
+            value: member(declared.get("Value"))?.unwrap_or_default(),
+            description: member(declared.get("Description"))?,
+            export,
+        });
+    }
+    Ok(outputs)
 }

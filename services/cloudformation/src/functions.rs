@@ -1,7 +1,7 @@
 //! The functions of templates, such as `Ref` and `Fn::Sub`. Everything that they need is an argument.
 //! Source: <https://docs.aws.amazon.com/AWSCloudFormation/latest/TemplateReference/intrinsic-function-reference.html>
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -249,6 +249,17 @@ pub(crate) fn text(value: &Value) -> String {
     }
 }
 
+/// Returns a boolean, which templates may write as a string.
+pub(crate) fn boolean(value: &Value) -> Option<bool> {
+    text(value).to_ascii_lowercase().parse().ok()
+}
+
+fn not_boolean() -> Unresolved {
+    wrong(
+        "Template format error: Conditions can only be boolean operations on parameters and other conditions",
+    )
+}
+
 /// Evaluates a condition.
 pub(crate) fn truth(value: &Value, known: &dyn Known, left: usize) -> Result<bool, Unresolved> {
     let left = left.checked_sub(1);
@@ -258,10 +269,15 @@ pub(crate) fn truth(value: &Value, known: &dyn Known, left: usize) -> Result<boo
     }
     let found = value.as_object().and_then(function);
     let Some((name, argument)) = found else {
-        return Ok(text(value) == "true");
+        return boolean(value).ok_or_else(not_boolean);
     };
     let all = || {
-        let parts = argument.as_array().map(Vec::as_slice).unwrap_or_default();
+        let parts = argument.as_array().filter(|parts| !parts.is_empty());
+        let parts = parts.ok_or_else(|| {
+            wrong(format!(
+                "Template error: {name} requires a list of conditions"
+            ))
+        })?;
         let parts = parts.iter().map(|part| truth(part, known, left));
         parts.collect::<Result<Vec<bool>, _>>()
     };
@@ -269,7 +285,15 @@ pub(crate) fn truth(value: &Value, known: &dyn Known, left: usize) -> Result<boo
         "Condition" => known.condition(&text(argument), left),
         "Fn::And" => Ok(all()?.into_iter().all(|one| one)),
         "Fn::Or" => Ok(all()?.into_iter().any(|one| one)),
-        "Fn::Not" => Ok(!all()?.first().copied().unwrap_or_default()),
+        "Fn::Not" => match all()?.as_slice() {
+            [one] => Ok(!one),
+            _ => Err(wrong(
+                "Template error: Fn::Not requires a list argument with one element",
+            )),
+        },
+        "Fn::Contains" | "Fn::EachMemberEquals" | "Fn::EachMemberIn" => {
+            compare(name, at(argument, known, left)?.as_ref())
+        }
         "Fn::Equals" => {
             let text =
                 "Template error: every Fn::Equals object requires a list of 2 string parameters.";
@@ -277,7 +301,10 @@ pub(crate) fn truth(value: &Value, known: &dyn Known, left: usize) -> Result<boo
             let (one, other) = (at(one, known, left)?, at(other, known, left)?);
             Ok(one.as_ref().map(self::text) == other.as_ref().map(self::text))
         }
-        _ => Ok(at(value, known, left)?.is_some_and(|value| self::text(&value) == "true")),
+        _ => {
+            let value = at(value, known, left)?;
+            value.as_ref().and_then(boolean).ok_or_else(not_boolean)
+        }
     }
 }
 
@@ -452,6 +479,24 @@ fn substituted(argument: &Value, found: &mut Vec<(String, Option<String>)>) {
     own.into_iter()
         .flat_map(Map::values)
         .for_each(|value| collect(value, found));
+}
+
+/// Evaluates `Fn::Contains`, `Fn::EachMemberEquals` or `Fn::EachMemberIn` with resolved arguments.
+fn compare(function: &str, arguments: Option<&Value>) -> Result<bool, Unresolved> {
+    let set = |items: &[Value]| items.iter().map(text).collect::<BTreeSet<_>>();
+    let arguments = arguments.and_then(Value::as_array).map(Vec::as_slice);
+    match (function, arguments) {
+        ("Fn::Contains", Some([Value::Array(items), one])) => Ok(set(items).contains(&text(one))),
+        ("Fn::EachMemberEquals", Some([Value::Array(items), one])) => {
+            Ok(set(items).is_subset(&BTreeSet::from([text(one)])))
+        }
+        ("Fn::EachMemberIn", Some([Value::Array(items), Value::Array(permitted)])) => {
+            Ok(set(items).is_subset(&set(permitted)))
+        }
+        _ => Err(wrong(format!(
+            "Template error: {function} has invalid arguments"
+        ))),
+    }
 }
 
 #[cfg(test)]

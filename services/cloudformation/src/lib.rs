@@ -6,16 +6,20 @@
 //! - `template`, `functions`, `parameters`, `scope`: templates, as pure rules.
 //! - `macros`, `serverless`, `foreach`: transforms.
 //! - `steps`: the decisions of an operation. `run` does what they say, `work` finds operations.
+//! - `desired`, `ownership`, `cleanup`: the state that a resource gets, and what may be deleted.
 //! - `types`: how each type of resource is made, changed and deleted.
 //! - `import`: existing resources that become part of a stack.
 //! - `requests`: changes of single resources, for the Cloud Control API.
 //! - `stacks`, `change_sets`, `describe`, `events`, `exports`, `templates`: the handlers.
 
 mod access;
+mod assertions;
 mod change_sets;
 mod cidr;
+mod cleanup;
 mod definition;
 mod describe;
+mod desired;
 mod documents;
 mod dynamic;
 mod events;
@@ -28,6 +32,7 @@ pub mod model;
 mod names;
 mod nested;
 mod notices;
+mod ownership;
 mod parameters;
 mod preview;
 mod record;
@@ -47,6 +52,8 @@ mod templates;
 mod tests;
 mod text;
 mod types;
+#[cfg(test)]
+mod update_tests;
 mod work;
 mod xml;
 

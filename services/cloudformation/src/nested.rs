@@ -2,15 +2,19 @@
 
 use std::time::Duration;
 
-use hearth_kit::Failure;
-use serde_json::{Value, json};
+use hearth_kit::{Context, Error, Failure};
+use serde_json::{Map, Value, json};
 
-use crate::documents::{Physical, Stack};
+use crate::documents::{Kind, Output, Physical, Stack};
 use crate::functions::text;
-use crate::model::{CreateStackInput, DeleteStackInput, Parameter, Tag, UpdateStackInput};
-use crate::stacks;
+use crate::model::{
+    ContinueUpdateRollbackInput, CreateStackInput, DeleteStackInput, Parameter, Tag,
+    UpdateStackInput,
+};
+use crate::stacks::{self, Cleanup};
 use crate::types::Job;
 
+pub(crate) const TYPE: &str = "AWS::CloudFormation::Stack";
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 /// The longest operation: a day.
 const LOOKS_MAX: u32 = 432_000;
@@ -60,7 +64,7 @@ pub(crate) async fn create(job: &Job<'_>) -> Result<Physical, Failure> {
         handle: handle.as_object().cloned().unwrap_or_default(),
         ..Physical::default()
     });
-    settled(job, &name).await
+    settled(job, &name, "CREATE_COMPLETE").await
 }
 
 pub(crate) async fn update(job: &Job<'_>) -> Result<Physical, Failure> {
@@ -73,11 +77,56 @@ pub(crate) async fn update(job: &Job<'_>) -> Result<Physical, Failure> {
         tags: Some(tags(job)),
         ..UpdateStackInput::default()
     };
-    match stacks::update_stack(job.cx, input).await {
-        Err(error) if error.message().contains("No updates are to be performed") => {}
-        made => drop(made?),
+    // A gateway that died may have begun the same update.
+    let current = idle(job.cx, &name).await?;
+    if current.is_some_and(|stack| stack.status == "UPDATE_ROLLBACK_FAILED") {
+        let input = ContinueUpdateRollbackInput {
+            stack_name: name.clone(),
+            ..ContinueUpdateRollbackInput::default()
+        };
+        stacks::continue_update_rollback(job.cx, input).await?;
+        idle(job.cx, &name).await?;
     }
-    settled(job, &name).await
+    match stacks::update(job.cx, input, Cleanup::Deferred).await {
+        // The nested stack may have rolled back by itself.
+        Err(error) if error.message().contains("No updates are to be performed") => {
+            settled(job, &name, "UPDATE_ROLLBACK_COMPLETE").await
+        }
+        Err(error) => Err(error.into()),
+        Ok(_) => settled(job, &name, "UPDATE_COMPLETE").await,
+    }
+}
+
+/// Lets a nested stack delete the resources that it has kept for a rollback of its parent.
+///
+/// # Errors
+/// The controllers do not respond.
+pub(crate) async fn clean_up(cx: &Context, id: &str) -> Result<(), Error> {
+    let name = id.split('/').nth(1).unwrap_or(id);
+    let is_waiting = |stack: &Stack| {
+        stack.settings.is_cleanup_deferred && stack.status.ends_with("_COMPLETE") && stack.id == id
+    };
+    if let Some(stack) = idle(cx, name).await?.filter(is_waiting) {
+        let mut operation = stacks::operation(cx, Kind::Update, None);
+        operation.is_rollback = stack.status == "UPDATE_ROLLBACK_COMPLETE";
+        operation.target = stack.current.clone();
+        stacks::begin(cx, &stack, operation, |_| {}).await?;
+        idle(cx, name).await?;
+    }
+    Ok(())
+}
+
+/// Waits until a stack has no operation, and returns it. It is still busy after the longest wait.
+async fn idle(cx: &Context, name: &str) -> Result<Option<Stack>, Error> {
+    let mut stack = None;
+    for _ in 0..LOOKS_MAX {
+        stack = cx.get::<Stack>(name).await?.map(|found| found.value);
+        if !stack.as_ref().is_some_and(Stack::is_busy) {
+            break;
+        }
+        cx.platform.wait(LOOK_EVERY).await;
+    }
+    Ok(stack)
 }
 
 pub(crate) async fn delete(job: &Job<'_>) -> Result<(), Failure> {
@@ -87,18 +136,10 @@ pub(crate) async fn delete(job: &Job<'_>) -> Result<(), Failure> {
         ..DeleteStackInput::default()
     };
     stacks::delete_stack(job.cx, input).await?;
-    for _ in 0..LOOKS_MAX {
-        match job.cx.get::<Stack>(&name).await? {
-            None => return Ok(()),
-            Some(found) if !found.value.is_busy() => return Err(failed(&found.value)),
-            Some(_) => job.cx.platform.wait(LOOK_EVERY).await,
-        }
+    match idle(job.cx, &name).await? {
+        None => Ok(()),
+        Some(stack) => Err(failed(&stack)),
     }
-    Err(Failure::new(
-        "NotStabilized",
-        "The nested stack is not deleted in time.",
-        400,
-    ))
 }
 
 fn failed(stack: &Stack) -> Failure {
@@ -110,44 +151,21 @@ fn failed(stack: &Stack) -> Failure {
     Failure::new("NotStabilized", text, 400)
 }
 
-/// Waits until the nested stack is complete, and returns its outputs as attributes.
-async fn settled(job: &Job<'_>, name: &str) -> Result<Physical, Failure> {
-    for _ in 0..LOOKS_MAX {
-        let found = job.cx.get::<Stack>(name).await?;
-        let Some(stack) = found.map(|found| found.value) else {
-            return Err(Failure::new(
-                "NotFound",
-                format!("The nested stack {name} no longer exists."),
-                404,
-            ));
-        };
-        if stack.is_busy() {
-            job.cx.platform.wait(LOOK_EVERY).await;
-            continue;
-        }
-        if !["CREATE_COMPLETE", "UPDATE_COMPLETE"].contains(&stack.status.as_str()) {
-            return Err(failed(&stack));
-        }
-        let outputs = stack.outputs.iter();
-        let outputs = outputs.map(|output| {
-            (
-                format!("Outputs.{}", output.name),
-                output.value.as_str().into(),
-            )
-        });
-        return Ok(Physical {
-            id: stack.id.clone(),
-            attributes: outputs.collect(),
-            handle: json!({ "Name": name })
-                .as_object()
-                .cloned()
-                .unwrap_or_default(),
-            ..Physical::default()
-        });
+/// Waits until the nested stack is complete or has the status `accepted`, and returns its outputs as
+/// attributes.
+async fn settled(job: &Job<'_>, name: &str, accepted: &str) -> Result<Physical, Failure> {
+    let Some(stack) = idle(job.cx, name).await? else {
+        let text = format!("The nested stack {name} no longer exists.");
+        return Err(Failure::new("NotFound", text, 404));
+    };
+    if !["CREATE_COMPLETE", "UPDATE_COMPLETE", accepted].contains(&stack.status.as_str()) {
+        return Err(failed(&stack));
     }
-    Err(Failure::new(
-        "NotStabilized",
-        "The nested stack is not complete in time.",
-        400,
-    ))
+    let attribute = |output: Output| (format!("Outputs.{}", output.name), output.value.into());
+    Ok(Physical {
+        id: stack.id,
+        attributes: stack.outputs.into_iter().map(attribute).collect(),
+        handle: Map::from_iter([("Name".to_owned(), name.into())]),
+        ..Physical::default()
+    })
 }

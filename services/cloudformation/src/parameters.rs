@@ -8,7 +8,7 @@ use hearth_kit::Error;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use crate::functions::text;
+use crate::functions::{boolean, text};
 use crate::invalid;
 use crate::model::Parameter as Given;
 
@@ -102,17 +102,14 @@ pub(crate) fn values(
             missing.push(name.as_str());
             continue;
         };
-        let kind = rules
-            .get("Type")
-            .and_then(Value::as_str)
-            .unwrap_or("String");
+        let kind = declared_type(name, rules)?;
         check(name, kind, rules, &value)?;
         let parameter = Parameter {
             value,
             resolved: None,
             is_hidden: rules
                 .get("NoEcho")
-                .is_some_and(|hidden| text(hidden) == "true"),
+                .is_some_and(|hidden| boolean(hidden) == Some(true)),
             is_list: kind == "CommaDelimitedList" || kind.contains("List<"),
         };
         values.insert(name.clone(), parameter);
@@ -124,6 +121,40 @@ pub(crate) fn values(
         "Parameters: [{}] must have values",
         missing.join(", ")
     )))
+}
+
+/// Returns the type of a parameter. A declaration that is not understood would restrict nothing, and
+/// is rejected.
+fn declared_type<'r>(name: &str, rules: &'r Value) -> Result<&'r str, Error> {
+    for (member, value) in rules.as_object().into_iter().flatten() {
+        let is_valid = match member.as_str() {
+            "AllowedValues" => value.is_array(),
+            "MaxLength" | "MaxValue" | "MinLength" | "MinValue" => {
+                text(value).parse::<f64>().is_ok()
+            }
+            "NoEcho" => boolean(value).is_some(),
+            "AllowedPattern" | "ConstraintDescription" | "Default" | "Description" | "Type" => true,
+            _ => false,
+        };
+        if !is_valid {
+            let text = format!("Invalid template parameter property '{member}' of {name}");
+            return Err(invalid(text));
+        }
+    }
+    let kind = rules.get("Type").map_or(Some("String"), Value::as_str);
+    let is_known = |kind: &&str| {
+        let item = kind
+            .strip_prefix("List<")
+            .and_then(|rest| rest.strip_suffix('>'));
+        let item = item.unwrap_or(kind);
+        ["CommaDelimitedList", "Number", "String"].contains(&item) || item.starts_with("AWS::")
+    };
+    kind.filter(is_known).ok_or_else(|| {
+        let kind = text(&rules["Type"]);
+        invalid(format!(
+            "Template format error: Unrecognized parameter type: {kind}"
+        ))
+    })
 }
 
 fn default(value: &Value) -> String {

@@ -9,11 +9,11 @@ use serde_json::{Map, Value, json};
 
 use crate::definition::Prepared;
 use crate::documents::{Definition, Operation, Physical, Resource, Stack};
-use crate::functions::{Unresolved, members, references, strings, text};
+use crate::functions::{references, resolve, strings, text};
 use crate::run::Run;
 use crate::scope::Scope;
-use crate::steps::{Wanted, digests, ready, wanted};
-use crate::template::{Declared, Template};
+use crate::steps::{Wanted, ready, wanted};
+use crate::template::{Declared, Template, resolve_properties};
 use crate::types::{StackFacts, Type, Types};
 use crate::{exports, invalid};
 
@@ -67,7 +67,7 @@ pub(crate) async fn is_new(
     if stack.current.tags != prepared.definition.tags {
         return Ok(true);
     }
-    let old = template(cx, stack).await?;
+    let old = Template::of(cx, stack, &stack.current).await?;
     let rest = |template: &Template| -> Vec<Value> {
         let resources = template.section("Resources").values().cloned();
         let rest = resources.map(|mut body| {
@@ -79,16 +79,21 @@ pub(crate) async fn is_new(
         rest.chain([template.section("Outputs").clone().into()])
             .collect()
     };
-    Ok(rest(&old) != rest(&prepared.template))
-}
-
-/// Returns the template that a stack has. A new stack has an empty one.
-async fn template(cx: &Context, stack: &Stack) -> Result<Template, Error> {
-    let text = stack.current.processed.load(cx, stack.unique()).await?;
-    match text.as_str() {
-        "" => Ok(Template::default()),
-        text => Template::read(text),
-    }
+    // Parameters can change policies and outputs without changing a property.
+    let evaluated = |template: &Template, definition: &Definition| -> Vec<_> {
+        let scope = Scope::without_resources(cx, stack, template, definition);
+        let policies = template.resources().flat_map(|one| {
+            ["DeletionPolicy", "UpdateReplacePolicy"].map(|name| one.policy(name, &scope).ok())
+        });
+        let outputs = template.section("Outputs").values().map(|output| {
+            let exists = scope.holds(output["Condition"].as_str()) == Ok(true);
+            let value = resolve(output, &scope).ok().flatten();
+            value.filter(|_| exists).as_ref().map(text)
+        });
+        policies.chain(outputs).collect()
+    };
+    Ok(rest(&old) != rest(&prepared.template)
+        || evaluated(&old, &stack.current) != evaluated(&prepared.template, &prepared.definition))
 }
 
 /// Returns the changes of all resources, by name.
@@ -107,7 +112,7 @@ pub(crate) async fn changes(
     })
     .await?;
     let exports = exports::all(cx).await?;
-    let old = template(cx, stack).await?;
+    let old = Template::of(cx, stack, &stack.current).await?;
     let (to, back) = (
         Operation {
             target: prepared.definition.clone(),
@@ -129,7 +134,8 @@ pub(crate) async fn changes(
         last_event: Default::default(),
     };
     let (new, old) = (run(&to, &prepared.template), run(&back, &old));
-    let dependencies = new.dependencies().map_err(wrong)?;
+    let dependencies = new.dependencies()?;
+    check_types(&prepared.template, &resources)?;
     let preview = Preview {
         physical: new.physical(),
         parameters: [&stack.current, &prepared.definition],
@@ -148,11 +154,21 @@ pub(crate) async fn changes(
     Ok(found)
 }
 
-fn wrong(error: Unresolved) -> Error {
-    match error {
-        Unresolved::Wrong(text) => invalid(text),
-        Unresolved::Waits(name) => invalid(format!("Resource {name} does not exist")),
+/// Checks that no existing resource gets another type.
+fn check_types(template: &Template, resources: &BTreeMap<String, Resource>) -> Result<(), Error> {
+    let is_modified = |declared: &Declared<'_>| {
+        let resource = resources.get(declared.name);
+        resource.is_some_and(|one| one.physical.is_some() && one.kind != declared.kind)
+    };
+    let modified = template.resources().filter(is_modified);
+    let names: Vec<&str> = modified.map(|declared| declared.name).collect();
+    if names.is_empty() {
+        return Ok(());
     }
+    Err(invalid(format!(
+        "Update of resource type is not permitted. The new template modifies resource type of the following resources: [{}]",
+        names.join(", ")
+    )))
 }
 
 /// Returns a definition whose hidden parameters have asterisks as values.
@@ -215,12 +231,11 @@ impl Preview<'_> {
         definition: &Definition,
         given: &Value,
     ) -> Result<Map<String, Value>, Error> {
-        let nothing = Map::new();
         let scope = Scope {
             definition,
             ..run.scope(&self.physical, true)
         };
-        members(given.as_object().unwrap_or(&nothing), &scope).map_err(wrong)
+        Ok(resolve_properties(given, &scope)?)
     }
 
     /// Returns the change of a declared resource, if it has one.
@@ -236,9 +251,8 @@ impl Preview<'_> {
         let given = masked(declared.properties(), fresh);
         let [_, definition] = self.parameters;
         let properties = self.properties(&self.new, definition, &given)?;
-        let digests = digests(&properties, &definition.tags);
-        let is_replacing = |name: &str| kind.is_replaced_by(name);
-        let wanted = wanted(resource, declared.kind, &digests, is_replacing);
+        let digests = kind.digests(&properties, &definition.tags);
+        let wanted = wanted(resource, kind, &digests);
         let [before, after] = &self.shown;
         let after = strings(&self.properties(&self.new, after, &given)?);
         let Some(resource) = resource else {
@@ -255,12 +269,11 @@ impl Preview<'_> {
             None => Map::new(),
         };
         let physical = resource.physical.clone().unwrap_or_default();
-        let names: BTreeSet<&String> = physical.digests.keys().chain(digests.keys()).collect();
-        let differs = |name: &&String| physical.digests.get(*name) != digests.get(*name);
         let mut details = Vec::new();
-        for name in names.into_iter().filter(differs) {
+        for name in &kind.changed(&physical.digests, &digests) {
             let causes = self.causes(declared, name, (fresh, changed));
-            details.extend(detail(kind, name, (&before, &after), causes));
+            let is_replacing = kind.needs_replacement(name, &physical.digests, &digests);
+            details.extend(detail(is_replacing, name, (&before, &after), causes));
         }
         let is_possible = wanted == Wanted::Nothing;
         if is_possible {
@@ -270,7 +283,8 @@ impl Preview<'_> {
             }
         }
         let is_replaced = wanted == Wanted::Replace;
-        let policy = declared.policy("UpdateReplacePolicy");
+        let policy =
+            declared.policy("UpdateReplacePolicy", &self.new.scope(&self.physical, true))?;
         Ok(Some(Change {
             action: "Modify".to_owned(),
             replacement: Some(if is_replaced { "True" } else { "False" }.to_owned()),
@@ -323,7 +337,8 @@ impl Preview<'_> {
         let before = old.map(|old| self.properties(&self.old, before, old.properties()));
         let physical = resource.physical.as_ref();
         let policy = match resource.on_delete.as_str() {
-            "" | "RetainExceptOnCreate" => "Delete",
+            "" => "Delete",
+            "RetainExceptOnCreate" => "Retain",
             policy => policy,
         };
         Ok(Change {
@@ -367,7 +382,7 @@ fn masked(value: &Value, fresh: &BTreeSet<String>) -> Value {
 
 /// Returns the change of a property, once for each of its causes and once for the template itself.
 fn detail(
-    kind: &Type,
+    is_replacing: bool,
     name: &str,
     (before, after): (&Map<String, Value>, &Map<String, Value>),
     mut sources: Vec<Detail>,
@@ -379,7 +394,7 @@ fn detail(
     });
     for source in &mut sources {
         name.clone_into(&mut source.name);
-        source.is_replacing = kind.is_replaced_by(name);
+        source.is_replacing = is_replacing;
         source.before = before.get(name).map(text);
         source.after = after.get(name).map(text);
     }

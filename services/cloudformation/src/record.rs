@@ -10,7 +10,9 @@ use crate::dynamic::has_secret;
 use crate::events;
 use crate::functions::text;
 use crate::notices;
-use crate::run::{Run, new};
+use crate::ownership;
+use crate::run::{Change, Run, new};
+use crate::steps::Wanted;
 use crate::types::Type;
 
 /// The longest property that is kept as an attribute. The limit is ours.
@@ -58,7 +60,7 @@ pub(crate) fn parts_of(reason: &str) -> (&str, &str) {
 }
 
 /// Adds the short properties of a resource to its attributes, since `Fn::GetAtt` knows both.
-pub(crate) fn with_properties(mut made: Physical, properties: &Map<String, Value>) -> Physical {
+fn with_properties(mut made: Physical, properties: &Map<String, Value>) -> Physical {
     for (name, value) in properties {
         let given = text(value);
         let is_short =
@@ -100,26 +102,82 @@ impl Run<'_> {
         })
     }
 
-    /// Records a physical resource that was made or changed.
-    pub(crate) async fn made(
+    /// Records a physical resource that was created or updated.
+    pub(crate) async fn complete(
         &self,
-        name: &str,
-        resource: &mut Resource,
-        (verb, made): (&str, Physical),
+        change: Change,
+        verb: &str,
+        mut physical: Physical,
     ) -> Result<(), Error> {
-        let before = resource.physical.replace(made);
+        let (name, kind, mut resource) = (&change.name, change.kind, change.resource);
+        // The attributes of a custom resource are its function's alone.
+        if !kind.attributes.contains(&"*") {
+            if let Wanted::Update(changed) = &change.wanted {
+                let is_removed =
+                    |name: &String| changed.contains(name) && !change.properties.contains_key(name);
+                let attributes = &mut physical.attributes;
+                attributes
+                    .retain(|name, _| !is_removed(name) || kind.attributes.contains(&&**name));
+            }
+            physical = with_properties(physical, &change.properties);
+        }
+        physical.digests = change.digests;
+        physical.entries = Some(ownership::entries(&change.properties, &self.facts.tags));
+        physical.attempts.clear();
+        self.invalidate_predecessors(name, kind, &physical).await?;
+        // An update may return another physical resource, and a replacement may have the same id.
+        let is_replacement = change.wanted == Wanted::Replace && !kind.is_custom();
+        let before = resource.physical.take();
+        if let Some(before) = before.filter(|one| is_replacement || one.id != physical.id)
+            && ownership::without(kind, before.clone(), &physical).is_some()
+        {
+            resource.replaced = Some(before);
+        }
+        resource.physical = Some(physical);
         if verb == "CREATE" {
             let started = Some("Resource creation Initiated".to_owned());
-            self.event(name, resource, ("CREATE_IN_PROGRESS", started))
+            self.event(name, &resource, ("CREATE_IN_PROGRESS", started))
                 .await?;
-        } else if before.as_ref().map(|one| &one.id)
-            != resource.physical.as_ref().map(|one| &one.id)
-        {
-            // A custom resource may answer an update with another physical resource.
-            resource.replaced = before;
         }
-        self.store(name, resource, (&format!("{verb}_COMPLETE"), None))
-            .await
+        let about = (
+            &*format!("{verb}_COMPLETE"),
+            kind.warning(&change.properties),
+        );
+        self.store(name, &mut resource, about).await
+    }
+
+    /// Marks the resources that leave the stack, and that a new one has overwritten. A rollback then
+    /// applies their properties again.
+    async fn invalidate_predecessors(
+        &self,
+        name: &str,
+        kind: &Type,
+        new: &Physical,
+    ) -> Result<(), Error> {
+        let is_overwritten = |(other, resource): &(&String, &Resource)| {
+            let is_shared = |old: &Physical| {
+                ownership::without(kind, old.clone(), new).is_none_or(|left| left != *old)
+            };
+            *other != name
+                && resource.kind == kind.name
+                && self.template.resource(other).is_none()
+                && resource.physical.as_ref().is_some_and(is_shared)
+        };
+        let overwritten: Vec<(String, Resource)> = {
+            let resources = self.resources();
+            let found = resources.iter().filter(is_overwritten);
+            found
+                .map(|(name, one)| (name.clone(), one.clone()))
+                .collect()
+        };
+        for (other, mut resource) in overwritten {
+            if let Some(old) = &mut resource.physical {
+                let changed = kind.changed(&old.digests, &new.digests).into_iter();
+                old.invalidate(changed.filter(|name| !kind.is_replaced_by(name)));
+            }
+            self.note(&other, resource).await?;
+        }
+        Ok(())
     }
 
     /// Stores a resource with a new status, and the event about it.

@@ -12,7 +12,7 @@ use crate::documents::{Deleted, Event, Kind, Physical, Request, Resource, Settin
 use crate::record::parts_of;
 use crate::run::{Run, new};
 use crate::stacks::{check_role, operation};
-use crate::steps::{Phase, digests};
+use crate::steps::Phase;
 use crate::text::Text;
 use crate::types::Types;
 use crate::types::reading::{self, readable};
@@ -185,12 +185,14 @@ pub async fn begin(
     let mut plan = cx.plan();
     if let Some(found) = found {
         let before = writable(kind, found.properties);
+        let of_type = Types::all().get(kind);
+        let digests = of_type.map(|kind| kind.digests(&before, &BTreeMap::new()));
         let resource = Resource {
             kind: kind.to_owned(),
             status: "CREATE_COMPLETE".to_owned(),
             token: cx.uuid(),
             physical: Some(Physical {
-                digests: digests(&before, &BTreeMap::new()),
+                digests: digests.unwrap_or_default(),
                 ..found.physical
             }),
             ..Resource::default()
@@ -232,7 +234,8 @@ fn new_stack(cx: &Context, (unique, role): (&str, Option<String>), request: Requ
     }
 }
 
-fn digest(text: &str) -> String {
+/// Returns the digest of a text in the form of a UUID.
+pub(crate) fn digest(text: &str) -> String {
     let digest = hex::encode(Sha256::digest(text.as_bytes()));
     [
         &digest[..8],

@@ -13,17 +13,17 @@ use futures::stream::FuturesUnordered;
 use hearth_kit::{Context, Error, Failure, New};
 use serde_json::{Map, Value};
 
-use crate::documents::{Kind, Operation, Physical, Resource, Stack};
-use crate::functions::{Unresolved, members};
-use crate::record::{cut, with_properties};
+use crate::documents::{Operation, Physical, Resource, Stack};
+use crate::functions::Unresolved;
+use crate::record::cut;
 use crate::scope::Scope;
-use crate::steps::{Phase, Removal, Wanted, digests, ready, removable, running, wanted};
+use crate::steps::{Phase, Wanted, ready, running, wanted};
 use crate::template::Template;
-use crate::types::{Doing, Job, StackFacts, Type, Types};
-use crate::{dynamic, import};
+use crate::types::{Doing, Job, StackFacts, Type, Types, tags};
+use crate::{import, ownership};
 
 /// The most changes at the same time.
-const CONCURRENT_MAX: usize = 24;
+pub(crate) const CONCURRENT_MAX: usize = 24;
 /// The attempts of a change that may succeed later, and the first pause between them.
 const ATTEMPTS: u32 = 6;
 const FIRST_PAUSE: Duration = Duration::from_millis(250);
@@ -46,20 +46,20 @@ pub(crate) struct Run<'a> {
 
 /// The failures of a phase: logical id and reason.
 pub(crate) type Failures = Vec<(String, String)>;
-type Step<'a> =
+pub(crate) type Step<'a> =
     Pin<Box<dyn Future<Output = (String, Result<(), Error>, Option<String>)> + Send + 'a>>;
 
 /// The change of one resource, with everything that it needs.
-struct Change {
-    name: String,
+pub(crate) struct Change {
+    pub(crate) name: String,
     /// Whether another gateway has begun the change.
     is_interrupted: bool,
-    kind: &'static Type,
+    pub(crate) kind: &'static Type,
     declared_kind: String,
-    resource: Resource,
-    wanted: Wanted,
-    properties: Map<String, Value>,
-    digests: BTreeMap<String, String>,
+    pub(crate) resource: Resource,
+    pub(crate) wanted: Wanted,
+    pub(crate) properties: Map<String, Value>,
+    pub(crate) digests: BTreeMap<String, String>,
 }
 
 impl Run<'_> {
@@ -185,27 +185,24 @@ impl Run<'_> {
             crate::functions::wrong(format!("Hearth does not have the type {}", declared.kind))
         })?;
         let physical = self.physical();
-        let nothing = Map::new();
-        let given = declared.properties().as_object().unwrap_or(&nothing);
-        let properties = members(given, &self.scope(&physical, false))?;
-        let digests = digests(&properties, &self.facts.tags);
+        let scope = self.scope(&physical, false);
+        let properties = crate::template::resolve_properties(declared.properties(), &scope)?;
+        let digests = kind.digests(&properties, &self.facts.tags);
         let mut resource = self.resources().get(name).cloned().unwrap_or_default();
-        let known = Some(&resource).filter(|one| one.physical.is_some());
-        let wanted = wanted(known, declared.kind, &digests, |property| {
-            kind.is_replaced_by(property)
-        });
+        let wanted = wanted(Some(&resource), kind, &digests);
         let depends_on: Vec<String> = declared.depends_on().into_iter().collect();
         let rules = (
             depends_on,
-            declared.policy("DeletionPolicy"),
-            declared.policy("UpdateReplacePolicy"),
+            declared.policy("DeletionPolicy", &scope)?,
+            declared.policy("UpdateReplacePolicy", &scope)?,
         );
         let known = (
             &resource.depends_on,
             &resource.on_delete,
             &resource.on_replace,
         );
-        if wanted == Wanted::Nothing && known == (&rules.0, &rules.1, &rules.2) {
+        let is_settled = resource.status != "UPDATE_FAILED";
+        if wanted == Wanted::Nothing && is_settled && known == (&rules.0, &rules.1, &rules.2) {
             return Ok(None);
         }
         (resource.depends_on, resource.on_delete, resource.on_replace) = rules;
@@ -239,40 +236,58 @@ impl Run<'_> {
     async fn try_change(&self, mut change: Change) -> Result<Option<String>, Error> {
         let name = change.name.clone();
         if change.wanted == Wanted::Nothing {
-            // The rules for its end alone are new.
-            self.note(&name, change.resource).await?;
+            if change.resource.status == "UPDATE_FAILED" {
+                let about = ("UPDATE_COMPLETE", None);
+                self.store(&name, &mut change.resource, about).await?;
+            } else {
+                // Only the dependencies or the policies are new.
+                self.note(&name, change.resource).await?;
+            }
             return Ok(None);
         }
-        let is_new = matches!(change.wanted, Wanted::Create | Wanted::Replace);
         let verb = match change.wanted {
             Wanted::Create if self.import(&change).is_some() => "IMPORT",
             Wanted::Create => "CREATE",
             _ => "UPDATE",
         };
-        let before = change.resource.physical.clone();
         change.resource.kind.clone_from(&change.declared_kind);
+        let why = (change.wanted == Wanted::Replace).then(|| REPLACING.to_owned());
+        let started = (&*format!("{verb}_IN_PROGRESS"), why);
+        if change.wanted == Wanted::Restore {
+            let resource = &mut change.resource;
+            self.store(&name, resource, started).await?;
+            std::mem::swap(&mut resource.physical, &mut resource.replaced);
+            self.store(&name, resource, ("UPDATE_COMPLETE", None))
+                .await?;
+            return Ok(None);
+        }
         let cx = &self
             .journaling(&name, change.kind, change.is_interrupted)
             .await?;
-        if is_new && !change.is_interrupted {
-            let free = import::is_free(cx, &change.declared_kind, &change.properties);
-            change.resource.is_name_free = free.await;
+        let before = change.resource.physical.clone();
+        let desired = self.desired_state(&change).await;
+        match (&change.wanted, &mut change.resource.physical, &desired) {
+            (_, _, Err(_)) => {}
+            // From here on the service may have the old or the new values.
+            (Wanted::Update(changed), Some(physical), _) => {
+                physical.invalidate(changed.iter().cloned());
+                physical.add_entries(ownership::entries(&change.properties, &self.facts.tags));
+            }
+            _ if change.is_interrupted => {}
+            _ => {
+                let free = import::is_free(cx, &change.declared_kind, &change.properties);
+                change.resource.is_name_free = free.await;
+            }
         }
-        let why = (change.wanted == Wanted::Replace).then(|| REPLACING.to_owned());
-        let about = (&*format!("{verb}_IN_PROGRESS"), why);
-        self.store(&name, &mut change.resource, about).await?;
-        if change.wanted == Wanted::Restore {
-            let resource = &mut change.resource;
-            resource.physical = resource.replaced.replace(before.unwrap_or_default());
-            let about = (&*format!("{verb}_COMPLETE"), None);
-            self.store(&name, resource, about).await?;
-            return Ok(None);
-        }
-        match self.act(cx, &mut change, before.as_ref()).await {
-            Ok(mut made) => {
-                made.digests = change.digests;
-                self.made(&name, &mut change.resource, (verb, made)).await?;
-                Ok(None)
+        self.store(&name, &mut change.resource, started).await?;
+        let result = match desired {
+            Ok(desired) => self.act(cx, &mut change, desired).await,
+            Err(failure) => Err(failure),
+        };
+        match result {
+            Ok(physical) => {
+                change.resource.physical = before;
+                self.complete(change, verb, physical).await.map(|()| None)
             }
             Err(failure) => {
                 let reason = self.reason(&failure);
@@ -284,29 +299,22 @@ impl Run<'_> {
     }
 
     /// Returns the identifier of an existing resource that the change makes part of the stack.
-    fn import(&self, change: &Change) -> Option<&Map<String, Value>> {
+    pub(crate) fn import(&self, change: &Change) -> Option<&Map<String, Value>> {
         let import = self.operation.target.imports.get(&change.name);
         import.filter(|_| change.wanted == Wanted::Create && !self.operation.is_rollback)
     }
 
-    /// Lets the service of a resource make or change it. The resource notes what is there after a
-    /// failure.
+    /// Lets the service of a resource create or update it. After a failure, the resource records
+    /// what the service may have by now.
     async fn act(
         &self,
         cx: &Context,
         change: &mut Change,
-        before: Option<&Physical>,
+        desired: Map<String, Value>,
     ) -> Result<Physical, Failure> {
-        let given = change.properties.clone();
-        let resolved = dynamic::resolve(self.cx, Value::Object(given.clone())).await?;
-        let Value::Object(mut properties) = resolved else {
-            return Ok(Physical::default());
-        };
-        let import = self.import(change);
-        properties.extend(import.cloned().into_iter().flatten());
-        let (is_update, changed) = match &change.wanted {
-            Wanted::Update(changed) => (true, changed.clone()),
-            _ => (false, BTreeSet::new()),
+        let (before, changed) = match &change.wanted {
+            Wanted::Update(changed) => (change.resource.physical.as_ref(), changed.clone()),
+            _ => (None, BTreeSet::new()),
         };
         let job = Job {
             cx,
@@ -314,32 +322,40 @@ impl Run<'_> {
             logical_id: &change.name,
             kind: &change.resource.kind,
             token: &change.resource.token,
-            given,
-            properties,
+            given: change.properties.clone(),
+            properties: desired,
             changed,
-            before: before.filter(|_| is_update),
+            before,
             may_exist: change.is_interrupted && change.resource.is_name_free,
             begun: Mutex::default(),
         };
-        let act = match (is_update, import) {
-            (true, _) => change.kind.update,
-            (false, Some(_)) => import::adopt,
-            (false, None) => change.kind.create,
+        let act = match self.import(change) {
+            Some(_) => import::adopt,
+            None => reconcile,
         };
         let result = self.attempt(&job, act).await;
-        if result.is_err() && change.wanted == Wanted::Create {
-            change.resource.physical = job.take_begun();
+        let Some(mut begun) = job.take_begun().filter(|_| result.is_err()) else {
+            return result;
+        };
+        let resource = &mut change.resource;
+        match (&change.wanted, &mut resource.physical) {
+            (_, None) => resource.physical = Some(begun),
+            (Wanted::Update(_), Some(physical))
+                if physical.id == begun.id || change.kind.is_custom() =>
+            {
+                physical.add_attempt(begun.handle);
+            }
+            // The cleanup deletes an incomplete replacement. No template restores it.
+            _ => {
+                begun.invalidate([String::new()]);
+                resource.replaced.get_or_insert(begun);
+            }
         }
-        // The attributes of a custom resource are its function's alone.
-        let has_own = change.kind.attributes.contains(&"*");
-        result.map(|made| match has_own {
-            true => made,
-            false => with_properties(made, &change.properties),
-        })
+        result
     }
 
     /// Runs a change, and repeats it after failures that may pass.
-    async fn attempt<'j, T>(
+    pub(crate) async fn attempt<'j, T>(
         &self,
         job: &'j Job<'j>,
         act: for<'a> fn(&'a Job<'a>) -> Doing<'a, T>,
@@ -347,7 +363,8 @@ impl Run<'_> {
         let mut pause = FIRST_PAUSE;
         for _ in 1..ATTEMPTS {
             match act(job).await {
-                Err(failure) if failure.is_passing() => {
+                // A server does not get a missing feature by waiting.
+                Err(failure) if failure.is_passing() && failure.status != 501 => {
                     self.cx.platform.wait(pause).await;
                     if let Some(journal) = &job.cx.journal {
                         self.cx.undo(journal).await?;
@@ -358,130 +375,6 @@ impl Run<'_> {
             }
         }
         act(job).await
-    }
-
-    /// Deletes what the template does not have, and what was replaced. Returns those that failed.
-    pub(crate) async fn clean_up(&self) -> Result<Failures, Error> {
-        let kept: BTreeSet<String> = match self.operation.kind {
-            Kind::Delete => BTreeSet::new(),
-            _ => self
-                .dependencies()
-                .map(|on| on.into_keys().collect())
-                .unwrap_or_default(),
-        };
-        let (mut busy, mut failures) = (BTreeSet::new(), Failures::new());
-        let mut steps: FuturesUnordered<Step<'_>> = FuturesUnordered::new();
-        loop {
-            let room = CONCURRENT_MAX.saturating_sub(steps.len());
-            let next = removable(&self.resources(), &kept, &busy);
-            for removal in next.into_iter().take(room) {
-                busy.insert(removal.name().to_owned());
-                steps.push(Box::pin(self.remove(removal)));
-            }
-            let Some((name, stored, failure)) = steps.next().await else {
-                return Ok(failures);
-            };
-            stored?;
-            match failure {
-                // A resource that is still there keeps those that it depends on.
-                Some(reason) => failures.push((name, reason)),
-                None => drop(busy.remove(&name)),
-            }
-        }
-    }
-
-    async fn remove(&self, removal: Removal) -> (String, Result<(), Error>, Option<String>) {
-        let name = removal.name().to_owned();
-        match self.try_remove(&removal).await {
-            Ok(failure) => (name, Ok(()), failure),
-            Err(error) => (name, Err(error), None),
-        }
-    }
-
-    async fn try_remove(&self, removal: &Removal) -> Result<Option<String>, Error> {
-        let name = removal.name();
-        let Some(mut resource) = self.resources().get(name).cloned() else {
-            return Ok(None);
-        };
-        let is_whole = matches!(removal, Removal::Whole(_));
-        let policy = if is_whole {
-            resource.on_delete.clone()
-        } else {
-            resource.on_replace.clone()
-        };
-        let is_created_now =
-            self.operation.kind == Kind::Create && policy == "RetainExceptOnCreate";
-        // An import that fails leaves its resources as they were.
-        let is_import = self.operation.target.imports.contains_key(name);
-        let is_kept = policy.starts_with("Retain") && !is_created_now
-            || is_import
-            || self.operation.skipped.iter().any(|one| one == name);
-        let both = [
-            resource.replaced.clone(),
-            resource.physical.clone().filter(|_| is_whole),
-        ];
-        // Events about the end of a replaced resource have its id, and not that of the new one.
-        let shown = Resource {
-            physical: both.iter().rev().flatten().next().cloned(),
-            ..resource.clone()
-        };
-        if is_kept {
-            self.event(name, &shown, ("DELETE_SKIPPED", None)).await?;
-        } else {
-            if is_whole {
-                self.store(name, &mut resource, ("DELETE_IN_PROGRESS", None))
-                    .await?;
-            } else {
-                self.event(name, &shown, ("DELETE_IN_PROGRESS", None))
-                    .await?;
-            }
-            for physical in both.iter().flatten() {
-                if let Err(failure) = self.delete(name, &resource, physical).await {
-                    let reason = self.reason(&failure);
-                    self.store(name, &mut resource, ("DELETE_FAILED", Some(reason.clone())))
-                        .await?;
-                    return Ok(Some(reason));
-                }
-            }
-            self.event(name, &shown, ("DELETE_COMPLETE", None)).await?;
-        }
-        let document = format!("{}/{name}", self.stack.unique());
-        let mut plan = self.cx.plan();
-        if is_whole {
-            plan.remove::<Resource>(&document);
-            self.resources().remove(name);
-        } else {
-            resource.replaced = None;
-            plan.write(new(&document, &resource))?;
-            self.resources().insert(name.to_owned(), resource);
-        }
-        self.cx.commit(plan).await?;
-        Ok(None)
-    }
-
-    async fn delete(
-        &self,
-        name: &str,
-        resource: &Resource,
-        physical: &Physical,
-    ) -> Result<(), Failure> {
-        let Some(kind) = Types::all().get(&resource.kind) else {
-            return Ok(());
-        };
-        let job = Job {
-            cx: self.cx,
-            stack: &self.facts,
-            logical_id: name,
-            kind: &resource.kind,
-            token: &resource.token,
-            given: Map::new(),
-            properties: Map::new(),
-            changed: BTreeSet::new(),
-            before: Some(physical),
-            may_exist: false,
-            begun: Mutex::default(),
-        };
-        self.attempt(&job, kind.delete).await
     }
 
     /// Returns the status of the stack during a phase.
@@ -501,9 +394,24 @@ pub(crate) fn new<'a, T>(name: &'a str, value: &'a T) -> New<'a, T> {
     }
 }
 
-fn reason(error: Unresolved) -> String {
+pub(crate) fn reason(error: Unresolved) -> String {
     match error {
         Unresolved::Wrong(text) => cut(text),
         Unresolved::Waits(name) => format!("Resource {name} does not exist"),
     }
+}
+
+/// Creates or updates the resource of a job, with its tags.
+fn reconcile<'a>(job: &'a Job<'a>) -> Doing<'a, Physical> {
+    Box::pin(async move {
+        let kind = Types::all().get(job.kind);
+        let kind = kind.ok_or_else(|| Failure::new("TypeNotFound", job.kind, 400))?;
+        let physical = match job.before {
+            Some(_) => (kind.update)(job).await?,
+            None => (kind.create)(job).await?,
+        };
+        job.note(&physical);
+        tags::reconcile(job, &physical).await?;
+        Ok(physical)
+    })
 }

@@ -3,6 +3,7 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
+use hearth_kit::Context;
 use serde_json::{Map, Value};
 
 use crate::documents::{Definition, Physical, Stack};
@@ -10,7 +11,7 @@ use crate::functions::{Known, Output, Unresolved, truth, wrong};
 use crate::template::Template;
 
 /// The deepest nesting of functions in a condition.
-const DEPTH_MAX: usize = 100;
+pub(crate) const DEPTH_MAX: usize = 100;
 
 /// The facts about a stack and its template.
 #[derive(Debug)]
@@ -31,7 +32,30 @@ pub(crate) struct Scope<'a> {
     pub(crate) output: Output,
 }
 
-impl Scope<'_> {
+impl<'a> Scope<'a> {
+    /// Returns the scope for values that depend only on parameters, conditions and mappings.
+    pub(crate) fn without_resources(
+        cx: &'a Context,
+        stack: &'a Stack,
+        template: &'a Template,
+        definition: &'a Definition,
+    ) -> Self {
+        static NO_RESOURCES: BTreeMap<String, Physical> = BTreeMap::new();
+        static NO_EXPORTS: BTreeMap<String, String> = BTreeMap::new();
+        Self {
+            stack,
+            region: &cx.region,
+            account: cx.account().as_str(),
+            template,
+            definition,
+            physical: &NO_RESOURCES,
+            exports: &NO_EXPORTS,
+            is_preview: true,
+            conditions: RefCell::default(),
+            output: Output::default(),
+        }
+    }
+
     /// Whether a resource or an output exists, by its condition.
     ///
     /// # Errors

@@ -7,7 +7,6 @@ use hearth_kit::{Context, Error, Identity, New, too_many_writers};
 
 use crate::definition::{Asked, prepare};
 use crate::documents::{Deleted, Kind, Operation, Settings, Stack, Times};
-use crate::exports::importers;
 use crate::model::{
     CancelUpdateStackInput, ContinueUpdateRollbackInput, ContinueUpdateRollbackOutput,
     CreateStackInput, CreateStackOutput, DeleteStackInput, RollbackStackInput, RollbackStackOutput,
@@ -18,7 +17,7 @@ use crate::names::check_stack;
 use crate::run::new;
 use crate::steps::{Phase, running};
 use crate::work::{check_idle, event};
-use crate::{events, invalid, preview};
+use crate::{events, exports, invalid, preview};
 
 /// Stacks of an account: "2000".
 const STACKS_MAX: u32 = 2_000;
@@ -168,6 +167,7 @@ pub(crate) async fn create(
             on_failure,
             origin: cx.asked.origin.clone(),
             parent: root,
+            is_cleanup_deferred: false,
         },
         operation: Some(operation),
         ..Stack::default()
@@ -214,6 +214,23 @@ pub(crate) async fn update_stack(
     cx: &Context,
     input: UpdateStackInput,
 ) -> Result<UpdateStackOutput, Error> {
+    update(cx, input, Cleanup::Immediate).await
+}
+
+/// The time at which an update deletes old resources.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Cleanup {
+    Immediate,
+    /// The parent stack begins the cleanup when it can no longer roll back.
+    Deferred,
+}
+
+/// Begins the update of a stack.
+pub(crate) async fn update(
+    cx: &Context,
+    input: UpdateStackInput,
+    cleanup: Cleanup,
+) -> Result<UpdateStackOutput, Error> {
     let name = input.stack_name;
     let stack = live(cx, &name).await?;
     check_updatable(&stack)?;
@@ -240,6 +257,7 @@ pub(crate) async fn update_stack(
         if input.role_arn.is_some() {
             stack.settings.role_arn.clone_from(&input.role_arn);
         }
+        stack.settings.is_cleanup_deferred = cleanup == Cleanup::Deferred;
         if let Some(arns) = &input.notification_ar_ns {
             stack.settings.notification_arns.clone_from(arns);
         }
@@ -297,6 +315,7 @@ pub(crate) async fn begin(
         found.value.operation = Some(operation.clone());
         status.clone_into(&mut found.value.status);
         found.value.reason = None;
+        found.value.settings.is_cleanup_deferred = false;
         found.value.settings.origin.clone_from(&cx.asked.origin);
         change(&mut found.value);
         plan.replace(&found)?;
@@ -328,17 +347,8 @@ pub(crate) async fn delete_stack(cx: &Context, input: DeleteStackInput) -> Resul
         );
         return Err(invalid(text));
     }
-    for export in stack
-        .outputs
-        .iter()
-        .filter_map(|output| output.export.as_ref())
-    {
-        let users = importers(cx, export).await?;
-        if let Some(user) = users.iter().find(|user| **user != stack.name) {
-            return Err(invalid(format!(
-                "Export {export} cannot be deleted as it is in use by {user}"
-            )));
-        }
+    if let Some(reason) = exports::conflict(cx, &stack, &[]).await? {
+        return Err(invalid(reason));
     }
     let is_deleting = |stack: &Stack| {
         stack
@@ -369,7 +379,9 @@ pub(crate) async fn cancel_update_stack(
     let name = input.stack_name;
     let stack = live(cx, &name).await?;
     let cancelled = cx.update::<Stack, _>(&stack.name, |found| {
-        let operation = found.value.operation.as_mut();
+        // The cleanup has deleted resources that a rollback would need.
+        let is_cleaning = found.value.status.ends_with("CLEANUP_IN_PROGRESS");
+        let operation = found.value.operation.as_mut().filter(|_| !is_cleaning);
         let updating =
             operation.filter(|operation| operation.kind == Kind::Update && !operation.is_rollback);
         let updating = updating.ok_or_else(|| {

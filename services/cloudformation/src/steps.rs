@@ -11,10 +11,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde_json::{Map, Value};
-use sha2::{Digest as _, Sha256};
-
 use crate::documents::{Kind, Operation, Resource};
+use crate::types::Type;
+use crate::types::rules::Digests;
 
 /// The part of an operation that is running.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -115,19 +114,19 @@ pub(crate) fn removable(
 ) -> Vec<Removal> {
     let is_leaving = |name: &String| !kept.contains(name);
     let depends = |on: &String| {
-        let mut leaving = resources.iter().filter(|(name, _)| is_leaving(name));
-        leaving.any(|(name, resource)| name != on && resource.depends_on.contains(on))
+        let all = resources.iter();
+        let mut pending = all.filter(|(name, one)| is_leaving(name) || one.replaced.is_some());
+        pending.any(|(name, resource)| name != on && resource.depends_on.contains(on))
     };
     let mut found = Vec::new();
     for (name, resource) in resources {
-        if running.contains(name) {
+        let is_pending = is_leaving(name) || resource.replaced.is_some();
+        if !is_pending || running.contains(name) || depends(name) {
             continue;
         }
         if is_leaving(name) {
-            if !depends(name) {
-                found.push(Removal::Whole(name.clone()));
-            }
-        } else if resource.replaced.is_some() {
+            found.push(Removal::Whole(name.clone()));
+        } else {
             found.push(Removal::Replaced(name.clone()));
         }
     }
@@ -148,52 +147,26 @@ pub(crate) enum Wanted {
     Restore,
 }
 
-/// Decides how a resource gets its properties. `is_replacing` says whether a change of a property
-/// needs a new physical resource.
-pub(crate) fn wanted(
-    resource: Option<&Resource>,
-    kind: &str,
-    digests: &BTreeMap<String, String>,
-    is_replacing: impl Fn(&str) -> bool,
-) -> Wanted {
+/// Decides how a resource gets the properties with these digests.
+pub(crate) fn wanted(resource: Option<&Resource>, kind: &Type, digests: &Digests) -> Wanted {
     let Some((resource, physical)) = resource.and_then(|one| Some((one, one.physical.as_ref()?)))
     else {
         return Wanted::Create;
     };
-    if physical.digests == *digests && resource.kind == kind {
+    let changed = kind.changed(&physical.digests, digests);
+    if changed.is_empty() {
         return Wanted::Nothing;
     }
     let replaced = resource.replaced.as_ref();
-    if replaced.is_some_and(|replaced| replaced.digests == *digests) {
+    if replaced.is_some_and(|replaced| kind.changed(&replaced.digests, digests).is_empty()) {
         return Wanted::Restore;
     }
-    let names: BTreeSet<&String> = physical.digests.keys().chain(digests.keys()).collect();
-    let changed: BTreeSet<String> = names
-        .into_iter()
-        .filter(|name| physical.digests.get(*name) != digests.get(*name))
-        .cloned()
-        .collect();
-    match resource.kind != kind || changed.iter().any(|name| is_replacing(name)) {
-        true => Wanted::Replace,
-        false => Wanted::Update(changed),
+    let is_replacing = |name: &String| kind.needs_replacement(name, &physical.digests, digests);
+    if changed.iter().any(is_replacing) {
+        Wanted::Replace
+    } else {
+        Wanted::Update(changed)
     }
-}
-
-/// Returns the digest of each property. The tags of the stack belong to the property `Tags`.
-pub(crate) fn digests(
-    properties: &Map<String, Value>,
-    tags: &BTreeMap<String, String>,
-) -> BTreeMap<String, String> {
-    let digest = |text: String| hex::encode(&Sha256::digest(text.as_bytes())[..8]);
-    let own = properties
-        .iter()
-        .map(|(name, value)| (name.clone(), digest(value.to_string())));
-    let mut digests: BTreeMap<String, String> = own.collect();
-    if !tags.is_empty() {
-        let own = digests.remove("Tags").unwrap_or_default();
-        digests.insert("Tags".to_owned(), digest(format!("{own}{tags:?}")));
-    }
-    digests
 }
 
 #[cfg(test)]
@@ -253,15 +226,13 @@ mod tests {
 
     #[test]
     fn changed_properties_decide_about_update_and_replacement() {
-        let is_replacing = |name: &str| name == "Name";
+        let kind = crate::types::Types::all().get("AWS::SSM::Parameter");
+        let kind = kind.unwrap();
         let decide = |resource: &Resource, pairs: &[(&str, &str)]| {
-            wanted(Some(resource), "K", &digests(pairs), is_replacing)
+            wanted(Some(resource), kind, &digests(pairs))
         };
         let mut one = resource(&[], &[("Name", "1"), ("Size", "1")]);
-        assert_eq!(
-            wanted(None, "K", &digests(&[]), is_replacing),
-            Wanted::Create
-        );
+        assert_eq!(wanted(None, kind, &digests(&[])), Wanted::Create);
         assert_eq!(
             decide(&one, &[("Name", "1"), ("Size", "1")]),
             Wanted::Nothing
@@ -275,10 +246,6 @@ mod tests {
         assert_eq!(
             decide(&one, &[("Name", "1"), ("Size", "1")]),
             Wanted::Restore
-        );
-        assert_eq!(
-            wanted(Some(&one), "L", &digests(&[("a", "1")]), is_replacing),
-            Wanted::Replace
         );
     }
 

@@ -3,10 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use hearth_core::bounded::yaml::{self, Dialect, Tree};
-use hearth_kit::Error;
+use hearth_kit::{Context, Error};
 use serde_json::{Map, Value};
 
-use crate::functions::references;
+use crate::documents::{Definition, Stack};
+use crate::functions::{Known, Unresolved, members, references, resolve, text, wrong};
 use crate::invalid;
 use crate::types::Types;
 
@@ -27,6 +28,41 @@ const SECTIONS: [&str; 11] = [
     "Resources",
     "Rules",
 ];
+
+/// The members of a resource's declaration.
+const MEMBERS: [&str; 11] = [
+    "Condition",
+    "CreationPolicy",
+    "DeletionPolicy",
+    "DependsOn",
+    "Description",
+    "Metadata",
+    "Properties",
+    "Type",
+    "UpdatePolicy",
+    "UpdateReplacePolicy",
+    "Version",
+];
+
+/// Resolves the functions in the properties of a resource.
+///
+/// # Errors
+/// A function is wrong, or the properties are no map.
+pub(crate) fn resolve_properties(
+    given: &Value,
+    known: &dyn Known,
+) -> Result<Map<String, Value>, Unresolved> {
+    // A custom resource may have a single property with the name `Condition`.
+    let resolved = match given.as_object() {
+        Some(all) if !all.contains_key("Fn::If") => return members(all, known),
+        _ => resolve(given, known)?,
+    };
+    match resolved {
+        None | Some(Value::Null) => Ok(Map::new()),
+        Some(Value::Object(properties)) => Ok(properties),
+        Some(_) => Err(wrong("Template format error: Properties must be a map.")),
+    }
+}
 
 /// A template whose functions are not resolved yet.
 #[derive(Clone, Debug, Default)]
@@ -62,10 +98,53 @@ impl<'t> Declared<'t> {
         self.text("Condition")
     }
 
-    /// Returns the policy for the resource's end: `Delete`, `Retain` and so on. By default, resources
-    /// are deleted.
-    pub(crate) fn policy(&self, member: &str) -> String {
-        self.text(member).unwrap_or("Delete").to_owned()
+    /// Returns the value of `DeletionPolicy` or `UpdateReplacePolicy`. The default is `Delete`.
+    ///
+    /// # Errors
+    /// The value is no policy, or depends on a resource.
+    pub(crate) fn policy(&self, member: &str, known: &dyn Known) -> Result<String, Unresolved> {
+        let value = self.body.get(member).map(|value| resolve(value, known));
+        let Some(value) = value.transpose()?.flatten() else {
+            return Ok("Delete".to_owned());
+        };
+        match (member, value.as_str()) {
+            (_, Some(policy @ ("Delete" | "Retain")))
+            | ("DeletionPolicy", Some(policy @ "RetainExceptOnCreate")) => Ok(policy.to_owned()),
+            // No type of Hearth has snapshots. AWS documents this fallback for replacements only.
+            ("UpdateReplacePolicy", Some("Snapshot")) => Ok("Delete".to_owned()),
+            (_, Some("Snapshot")) => Err(wrong(format!(
+                "Template error: resource type {} does not support deletion policy Snapshot",
+                self.kind
+            ))),
+            _ => Err(wrong(format!(
+                "Template format error: Unrecognized {member} {} for resource {}",
+                text(&value),
+                self.name
+            ))),
+        }
+    }
+
+    /// Checks the members of the declaration, so that a misspelled one cannot be ignored.
+    fn check(&self) -> Result<(), Error> {
+        for (member, value) in self.body.as_object().into_iter().flatten() {
+            let is_name = |value: &Value| value.is_string();
+            let problem = match member.as_str() {
+                "Condition" if !value.is_string() => "Every Condition member must be a string.",
+                "DependsOn"
+                    if !is_name(value)
+                        && !value.as_array().is_some_and(|all| all.iter().all(is_name)) =>
+                {
+                    "DependsOn must be a string or list of strings."
+                }
+                member if MEMBERS.contains(&member) => continue,
+                member => {
+                    let text = format!("Invalid template resource property '{member}'");
+                    return Err(invalid(text));
+                }
+            };
+            return Err(invalid(format!("Template format error: {problem}")));
+        }
+        Ok(())
     }
 
     /// Returns the resources and parameters that the resource refers to, and those of `DependsOn`.
@@ -96,6 +175,26 @@ impl Template {
             return Err(invalid("Template format error: unsupported structure."));
         }
         Ok(Self { tree })
+    }
+
+    /// Loads the processed template of a definition. A definition without one has an empty template.
+    ///
+    /// # Errors
+    /// The controllers do not respond.
+    pub(crate) async fn of(
+        cx: &Context,
+        stack: &Stack,
+        definition: &Definition,
+    ) -> Result<Self, Error> {
+        match definition
+            .processed
+            .load(cx, stack.unique())
+            .await?
+            .as_str()
+        {
+            "" => Ok(Self::default()),
+            text => Self::read(text),
+        }
     }
 
     /// Replaces the content, for example after a transform.
@@ -219,6 +318,16 @@ impl Template {
             return Err(invalid(text));
         }
         self.check_types(types, exists)?;
+        self.resources().try_for_each(|one| one.check())?;
+        let mut outputs = self.section("Outputs").values();
+        if outputs.any(|output| {
+            output
+                .get("Condition")
+                .is_some_and(|name| !name.is_string())
+        }) {
+            let text = "Template format error: Every Condition member must be a string.";
+            return Err(invalid(text));
+        }
         self.check_references(types)?;
         let cycle = cycle(&self.dependencies());
         if !cycle.is_empty() {
@@ -381,53 +490,5 @@ fn cycle(dependencies: &BTreeMap<String, BTreeSet<String>>) -> Vec<String> {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn check(text: &str) -> String {
-        let checked =
-            Template::read(text).and_then(|template| template.check(Types::all(), |_| true));
-        checked.map_or_else(|error| error.message().to_owned(), |()| "fine".to_owned())
-    }
-
-    #[test]
-    fn mistakes_are_named_before_anything_is_made() {
-        let parameter = "Type: AWS::SSM::Parameter";
-        for (text, expected) in [
-            (format!("Resources:\n  A:\n    {parameter}"), "fine"),
-            ("Resources: {}".to_owned(), "At least one Resources member"),
-            ("[]".to_owned(), "unsupported structure"),
-            (
-                "Resources:\n  A:\n    Type: AWS::X::Y\n  B:\n    Type: AWS::X::Z".to_owned(),
-                "Unrecognized resource types: [AWS::X::Y, AWS::X::Z]. Hearth does not have them (A in line 2, B in line 4)",
-            ),
-            (
-                format!("Resources:\n  A:\n    {parameter}\n    Properties: {{Value: !Ref B}}"),
-                "Unresolved resource dependencies [B] in the Resources block",
-            ),
-            (
-                format!(
-                    "Resources:\n  A:\n    {parameter}\n    Properties: {{Value: !GetAtt A.Nothing}}"
-                ),
-                "resource A does not support attribute type Nothing",
-            ),
-            (
-                format!(
-                    "Resources:\n  A:\n    {parameter}\n    DependsOn: B\n  B:\n    {parameter}\n    Properties: {{Value: !Ref A}}\n  C:\n    {parameter}\n    DependsOn: A"
-                ),
-                "Circular dependency between resources: [A, B]",
-            ),
-            (
-                format!("Resources:\n  A-1:\n    {parameter}"),
-                "Resource name A-1 is non alphanumeric",
-            ),
-            (
-                format!("Resource: 1\nResources:\n  A:\n    {parameter}"),
-                "Invalid template property or properties [Resource]",
-            ),
-        ] {
-            let found = check(&text);
-            assert!(found.contains(expected), "{text}\n{found}");
-        }
-    }
-}
+#[path = "template_tests.rs"]
+mod tests;

@@ -6,7 +6,7 @@ use hearth_kit::{Context, Error};
 use serde_json::Value;
 
 use crate::documents::ChangeSet;
-use crate::functions::text;
+use crate::functions::{boolean, text};
 use crate::model::{
     AccountLimit, DescribeAccountLimitsInput, DescribeAccountLimitsOutput, GetTemplateInput,
     GetTemplateOutput, GetTemplateSummaryInput, GetTemplateSummaryOutput, ParameterConstraints,
@@ -51,10 +51,31 @@ pub(crate) async fn get_template(
     } else {
         &definition.original
     };
+    let text = text.load(cx, stack.unique()).await?;
     Ok(GetTemplateOutput {
-        template_body: Some(text.load(cx, stack.unique()).await?),
+        template_body: Some(with_s3_urls(&text, &stack.settings.origin, &cx.region)),
         stages_available: Some(vec!["Original".to_owned(), "Processed".to_owned()]),
     })
+}
+
+/// Returns a template in which the URLs of nested templates on this cluster have the form of S3's.
+/// `sam package` writes the endpoint into them, but `sam delete` reads only that form. Both forms
+/// name the same object.
+fn with_s3_urls(template: &str, origin: &str, region: &str) -> String {
+    let mut text = template.to_owned();
+    if origin.is_empty() {
+        return text;
+    }
+    for key in [
+        "TemplateURL: ",
+        "Location: ",
+        "\"TemplateURL\": \"",
+        "\"Location\": \"",
+    ] {
+        let s3 = format!("{key}https://s3.{region}.amazonaws.com/");
+        text = text.replace(&format!("{key}{origin}/"), &s3);
+    }
+    text
 }
 
 /// Reads the template that a request names.
@@ -103,7 +124,7 @@ pub(crate) async fn validate_template(
         no_echo: Some(
             rules
                 .get("NoEcho")
-                .is_some_and(|hidden| text(hidden) == "true"),
+                .is_some_and(|hidden| boolean(hidden) == Some(true)),
         ),
         description: rules.get("Description").map(text),
     };
@@ -167,7 +188,7 @@ pub(crate) async fn get_template_summary(
             no_echo: Some(
                 rules
                     .get("NoEcho")
-                    .is_some_and(|hidden| text(hidden) == "true"),
+                    .is_some_and(|hidden| boolean(hidden) == Some(true)),
             ),
             description: rules.get("Description").map(text),
             parameter_constraints: Some(ParameterConstraints {

@@ -12,7 +12,7 @@ use serde_json::{Map, Value, json};
 
 use crate::functions::text;
 
-fn platform() -> (Arc<Memory>, Context) {
+pub(crate) fn platform() -> (Arc<Memory>, Context) {
     let services = vec![
         crate::service(),
         hearth_ssm::service(),
@@ -58,7 +58,7 @@ pub(crate) async fn settle(cx: &Context, name: &str) -> String {
     }
 }
 
-async fn parameter(cx: &Context, name: &str) -> Option<String> {
+pub(crate) async fn parameter(cx: &Context, name: &str) -> Option<String> {
     let answer = cx
         .call("ssm", "GetParameter", json!({ "Name": name }))
         .await

@@ -16,7 +16,6 @@ use hearth_kit::{Context, Error, Found, Working};
 
 use crate::access::PRINCIPAL;
 use crate::documents::{ChangeSet, Definition, Event, Kind, Output, Resource, Stack};
-use crate::functions::{Unresolved, resolve, text};
 use crate::record::cut;
 use crate::run::{Failures, Run, new};
 use crate::steps::{End, Phase, ended};
@@ -155,10 +154,7 @@ async fn steps(owner: &Context, name: &str, me: &str) -> Result<(), Error> {
             (_, true) => &stack.current,
             (_, false) => &operation.target,
         };
-        let template = match target.processed.load(owner, stack.unique()).await?.as_str() {
-            "" => Template::default(),
-            text => Template::read(text)?,
-        };
+        let template = Template::of(owner, stack, target).await?;
         let run = Run {
             cx,
             stack,
@@ -175,6 +171,9 @@ async fn steps(owner: &Context, name: &str, me: &str) -> Result<(), Error> {
                     operation.target.tags.clone()
                 },
                 notification_arns: stack.settings.notification_arns.clone(),
+                operation_id: operation.id.clone(),
+                is_rollback: operation.is_rollback,
+                lock: Default::default(),
             },
             resources: Mutex::new(resources(owner, stack).await?),
             last_event: AtomicU64::new(events::last(owner, stack.unique()).await?),
@@ -191,28 +190,38 @@ async fn phases(
     run: &Run<'_>,
 ) -> Result<Option<(End, Failures, Vec<Output>)>, Error> {
     let operation = run.operation;
-    if operation.kind != Kind::Delete {
+    // After the cleanup has begun, no gateway may roll the update back.
+    let is_committed = run.stack.status == "UPDATE_COMPLETE_CLEANUP_IN_PROGRESS";
+    if operation.kind != Kind::Delete && !is_committed {
         status(owner, run, Phase::Bring).await?;
         let failures = run.bring().await?;
         if !failures.is_empty() {
-            if operation.is_rollback || operation.disable_rollback {
-                return Ok(Some((End::Failed, failures, Vec::new())));
-            }
-            roll_back(owner, run, &failures).await?;
-            return Ok(None);
+            return fail(owner, run, failures).await;
         }
     }
-    let outputs = match outputs(run) {
+    let is_forward = operation.kind != Kind::Delete && !operation.is_rollback;
+    let outputs = match exports::outputs(run) {
         Ok(outputs) => outputs,
-        Err(_) if operation.is_rollback || operation.kind == Kind::Delete => Vec::new(),
-        Err(text) => {
-            roll_back(owner, run, &vec![(String::new(), text)]).await?;
-            return Ok(None);
-        }
+        Err(_) if is_committed => run.stack.outputs.clone(),
+        Err(_) if !is_forward => Vec::new(),
+        Err(text) => return fail(owner, run, vec![(String::new(), text)]).await,
     };
+    if is_forward
+        && !is_committed
+        && let Some(text) = exports::conflict(owner, run.stack, &outputs).await?
+    {
+        return fail(owner, run, vec![(String::new(), text)]).await;
+    }
     let mut failures = Failures::new();
-    if operation.kind != Kind::Create || operation.is_rollback {
-        status(owner, run, Phase::CleanUp).await?;
+    let has_cleanup = operation.kind != Kind::Create || operation.is_rollback;
+    if has_cleanup && !run.stack.settings.is_cleanup_deferred {
+        // Other stacks must not import the values of resources that are about to be deleted.
+        let publish = |stack: &mut Stack| {
+            if is_forward {
+                stack.outputs.clone_from(&outputs);
+            }
+        };
+        change(owner, run, run.status(Phase::CleanUp), None, publish).await?;
         failures = run.clean_up().await?;
     }
     // Resources that an update leaves behind are named in events. The update itself is complete.
@@ -223,6 +232,19 @@ async fn phases(
         End::Complete
     };
     Ok(Some((end, failures, outputs)))
+}
+
+/// Begins the rollback after failures, or returns the result if the operation has no rollback.
+async fn fail(
+    owner: &Context,
+    run: &Run<'_>,
+    failures: Failures,
+) -> Result<Option<(End, Failures, Vec<Output>)>, Error> {
+    if run.operation.is_rollback || run.operation.disable_rollback {
+        return Ok(Some((End::Failed, failures, Vec::new())));
+    }
+    roll_back(owner, run, &failures).await?;
+    Ok(None)
 }
 
 /// Returns the context of the role or the caller that the operation is carried out for.
@@ -433,51 +455,6 @@ async fn finish(
         .flat_map(|one| [&one.original, &one.processed])
         .collect();
     Text::forget(owner, stack.unique(), &kept).await
-}
-
-/// Returns the outputs of the stack.
-fn outputs(run: &Run<'_>) -> Result<Vec<Output>, String> {
-    let physical = run.physical();
-    let scope = run.scope(&physical, false);
-    let failed = |error: Unresolved| match error {
-        Unresolved::Wrong(text) => text,
-        Unresolved::Waits(name) => format!(
-            "Template format error: Unresolved resource dependencies [{name}] in the Outputs block of the template"
-        ),
-    };
-    let mut outputs = Vec::new();
-    for (name, declared) in run.template.section("Outputs") {
-        let condition = declared
-            .get("Condition")
-            .and_then(serde_json::Value::as_str);
-        if !scope.holds(condition).map_err(failed)? {
-            continue;
-        }
-        let member = |value: Option<&serde_json::Value>| -> Result<Option<String>, String> {
-            let value = value.map(|value| resolve(value, &scope).map_err(failed));
-            Ok(value.transpose()?.flatten().as_ref().map(text))
-        };
-        let export = member(declared.get("Export").and_then(|export| export.get("Name")))?;
-        if let Some(export) = &export
-            && run.exports.contains_key(export)
-            && !run
-                .stack
-                .outputs
-                .iter()
-                .any(|own| own.export.as_ref() == Some(export))
-        {
-            return Err(format!(
-                "Export with name {export} is already exported by another stack."
-            ));
-        }
-        outputs.push(Output {
-            name: name.clone(),
-            value: member(declared.get("Value"))?.unwrap_or_default(),
-            description: member(declared.get("Description"))?,
-            export,
-        });
-    }
-    Ok(outputs)
 }
 
 /// Refuses a change of a stack with a running operation.

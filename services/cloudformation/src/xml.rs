@@ -74,7 +74,13 @@ pub(crate) fn bucket_setting(property: &str, root: &str, value: &Value) -> Strin
     let value = match property {
         "Tags" => json!({ "TagSet": { "Tag": value } }),
         "LifecycleConfiguration" => lifecycle(value),
-        "LoggingConfiguration" => json!({ "LoggingEnabled": value }),
+        "BucketEncryption" => encryption(value),
+        "LoggingConfiguration" if value.get("DestinationBucketName").is_some() => {
+            let mut logging = value.clone();
+            logging["LogFilePrefix"] = text(&value["LogFilePrefix"]).into();
+            json!({ "LoggingEnabled": logging })
+        }
+        "LoggingConfiguration" => json!({}),
         "WebsiteConfiguration" => website(value),
         "AccelerateConfiguration" => json!({ "Status": value.get("AccelerationStatus") }),
         "NotificationConfiguration" => notification(value),
@@ -83,6 +89,18 @@ pub(crate) fn bucket_setting(property: &str, root: &str, value: &Value) -> Strin
     let mut out = format!("<{root} xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\">");
     write(&mut out, &value);
     out + &format!("</{root}>")
+}
+
+/// Returns the rules of encryption. Templates may leave the algorithm out, and S3 requires it.
+fn encryption(value: &Value) -> Value {
+    let mut out = value.clone();
+    let rules = out.get_mut("ServerSideEncryptionConfiguration");
+    let rules = rules.and_then(Value::as_array_mut).into_iter().flatten();
+    for rule in rules.filter_map(Value::as_object_mut) {
+        rule.entry("ServerSideEncryptionByDefault")
+            .or_insert_with(|| json!({ "SSEAlgorithm": "AES256" }));
+    }
+    out
 }
 
 /// Returns the configuration of events with S3's names. Templates can switch EventBridge off.
@@ -107,26 +125,34 @@ fn notification(value: &Value) -> Value {
 fn lifecycle(value: &Value) -> Value {
     let rule = |rule: &Value| {
         let mut out = Map::new();
-        let mut filter = json!({ "Prefix": rule.get("Prefix").map(text).unwrap_or_default() });
+        let (mut filter, mut expiration) = (Map::new(), Map::new());
         for (name, value) in rule.as_object().into_iter().flatten() {
-            match name.as_str() {
-                "ExpirationInDays" => {
-                    drop(out.insert("Expiration".to_owned(), json!({ "Days": value })))
-                }
-                "ExpirationDate" => {
-                    drop(out.insert("Expiration".to_owned(), json!({ "Date": value })))
-                }
+            let (place, name) = match name.as_str() {
+                "ExpirationInDays" => (&mut expiration, "Days"),
+                "ExpirationDate" => (&mut expiration, "Date"),
+                "ExpiredObjectDeleteMarker" if value == false => continue,
+                name @ "ExpiredObjectDeleteMarker" => (&mut expiration, name),
+                name @ ("ObjectSizeGreaterThan"
+                | "ObjectSizeLessThan"
+                | "Prefix"
+                | "TagFilters") => (&mut filter, name),
                 "NoncurrentVersionExpirationInDays" => {
                     let expiration = json!({ "NoncurrentDays": value });
                     out.insert("NoncurrentVersionExpiration".to_owned(), expiration);
+                    continue;
                 }
-                "TagFilters" => {
-                    filter = json!({ "And": { "Prefix": filter["Prefix"], "Tag": value } })
-                }
-                "Prefix" => {}
-                _ => drop(out.insert(name.clone(), value.clone())),
-            }
+                name => (&mut out, name),
+            };
+            place.insert(name.to_owned(), value.clone());
         }
+        if !expiration.is_empty() {
+            out.insert("Expiration".to_owned(), expiration.into());
+        }
+        let filter = match filter.len() {
+            0 => json!({ "Prefix": "" }),
+            1 if !filter.contains_key("TagFilters") => filter.into(),
+            _ => json!({ "And": filter }),
+        };
         out.insert("Filter".to_owned(), filter);
         Value::Object(out)
     };

@@ -9,6 +9,7 @@ mod botocore;
 mod changes;
 mod errors;
 mod names;
+mod resource_types;
 mod source;
 mod types;
 
@@ -37,11 +38,14 @@ pub(crate) fn write_all(package: Option<PathBuf>, check: bool) -> anyhow::Result
             files.iter().try_for_each(File::write)?;
         }
     }
-    let actions = actions_file(&root, &package)?;
-    if !check {
-        actions.write()?;
-    } else if !actions.is_committed() {
-        stale.push(actions);
+    let path = root.join("services/cloudformation/types.json");
+    let text = resource_types::text(&package, &path)?;
+    for file in [actions_file(&root, &package)?, File { path, text }] {
+        if !check {
+            file.write()?;
+        } else if !file.is_committed() {
+            stale.push(file);
+        }
     }
     if !stale.is_empty() {
         let paths: Vec<_> = stale

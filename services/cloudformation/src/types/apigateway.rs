@@ -4,19 +4,28 @@ use hearth_kit::Failure;
 use serde_json::{Map, Value, json};
 
 use super::job::{member, physical};
-use super::patches::update;
-use super::stages::stage;
-use super::{Job, Type};
+use super::stages::{create_deployment, delete_deployment, stage, update_deployment};
+use super::{Job, Type, patches};
 use crate::documents::Physical;
 use crate::functions::text;
 
 pub(super) const SERVICE: &str = "apigateway";
 
+/// The properties of an API that are not its settings.
+const OF_IMPORTS: [&str; 6] = [
+    "Body",
+    "BodyS3Location",
+    "CloneFrom",
+    "FailOnWarnings",
+    "Mode",
+    "Parameters",
+];
+
 /// A type that is made by one operation, with the members that lead to it.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Part {
+struct Part {
     /// The noun in the operations: `Resource`.
-    pub(super) noun: &'static str,
+    noun: &'static str,
     /// The member of the answer that is the id.
     answer: &'static str,
     /// The member of later calls that is the id.
@@ -25,10 +34,9 @@ pub(super) struct Part {
     is_of_api: bool,
 }
 
-/// Makes a type of a part: name, noun, answer, id, whether it is of an API, replacing properties,
-/// attributes.
+/// Makes a type of a part: name, noun, answer, id, whether it is of an API, attributes.
 macro_rules! part {
-    ($name:literal, $noun:literal, $answer:literal, $id:literal, $is_of_api:literal, $replacing:expr, $attributes:expr) => {{
+    ($name:literal, $noun:literal, $answer:literal, $id:literal, $is_of_api:literal, $attributes:expr) => {{
         const PART: Part = Part {
             noun: $noun,
             answer: $answer,
@@ -37,11 +45,10 @@ macro_rules! part {
         };
         Type {
             name: $name,
-            replacing: &$replacing,
             attributes: &$attributes,
             create: |job| Box::pin(create(job, PART)),
-            update: |job| Box::pin(update(job, PART)),
-            delete: |job| Box::pin(delete(job, PART)),
+            update: |job| Box::pin(update(job, $noun)),
+            delete: |job| Box::pin(of_handle(job, concat!("Delete", $noun))),
         }
     }};
 }
@@ -49,7 +56,6 @@ macro_rules! part {
 pub(super) const TYPES: &[Type] = &[
     Type {
         name: "AWS::ApiGateway::RestApi",
-        replacing: &[],
         attributes: &["RootResourceId", "RestApiId"],
         create: |job| Box::pin(rest_api(job)),
         update: |job| Box::pin(rest_api(job)),
@@ -62,7 +68,6 @@ pub(super) const TYPES: &[Type] = &[
     },
     Type {
         name: "AWS::ApiGateway::Method",
-        replacing: &["RestApiId", "ResourceId", "HttpMethod"],
         attributes: &[],
         create: |job| Box::pin(method(job)),
         update: |job| Box::pin(method(job)),
@@ -70,7 +75,6 @@ pub(super) const TYPES: &[Type] = &[
     },
     Type {
         name: "AWS::ApiGateway::Stage",
-        replacing: &["RestApiId", "StageName"],
         attributes: &[],
         create: |job| Box::pin(stage(job)),
         update: |job| Box::pin(stage(job)),
@@ -78,7 +82,6 @@ pub(super) const TYPES: &[Type] = &[
     },
     Type {
         name: "AWS::ApiGateway::GatewayResponse",
-        replacing: &["RestApiId", "ResponseType"],
         attributes: &["Id"],
         create: |job| Box::pin(gateway_response(job)),
         update: |job| Box::pin(gateway_response(job)),
@@ -86,7 +89,6 @@ pub(super) const TYPES: &[Type] = &[
     },
     Type {
         name: "AWS::ApiGateway::Account",
-        replacing: &[],
         attributes: &["Id"],
         create: |job| Box::pin(account(job)),
         update: |job| Box::pin(account(job)),
@@ -94,10 +96,9 @@ pub(super) const TYPES: &[Type] = &[
     },
     Type {
         name: "AWS::ApiGateway::BasePathMapping",
-        replacing: &["*"],
         attributes: &[],
         create: |job| Box::pin(base_path(job)),
-        update: |job| Box::pin(base_path(job)),
+        update: |job| Box::pin(update(job, "BasePathMapping")),
         delete: |job| Box::pin(async move { of_handle(job, "DeleteBasePathMapping").await }),
     },
     part!(
@@ -106,25 +107,21 @@ pub(super) const TYPES: &[Type] = &[
         "id",
         "ResourceId",
         true,
-        ["ParentId", "PathPart", "RestApiId"],
         ["ResourceId"]
     ),
-    part!(
-        "AWS::ApiGateway::Deployment",
-        "Deployment",
-        "id",
-        "DeploymentId",
-        true,
-        ["*"],
-        ["DeploymentId"]
-    ),
+    Type {
+        name: "AWS::ApiGateway::Deployment",
+        attributes: &["DeploymentId"],
+        create: |job| Box::pin(create_deployment(job)),
+        update: |job| Box::pin(update_deployment(job)),
+        delete: |job| Box::pin(delete_deployment(job)),
+    },
     part!(
         "AWS::ApiGateway::Authorizer",
         "Authorizer",
         "id",
         "AuthorizerId",
         true,
-        ["RestApiId"],
         ["AuthorizerId"]
     ),
     part!(
@@ -133,7 +130,6 @@ pub(super) const TYPES: &[Type] = &[
         "name",
         "ModelName",
         true,
-        ["ContentType", "Name", "RestApiId"],
         []
     ),
     part!(
@@ -142,7 +138,6 @@ pub(super) const TYPES: &[Type] = &[
         "id",
         "RequestValidatorId",
         true,
-        ["Name", "RestApiId"],
         ["RequestValidatorId"]
     ),
     part!(
@@ -151,7 +146,6 @@ pub(super) const TYPES: &[Type] = &[
         "id",
         "ApiKey",
         false,
-        ["GenerateDistinctId", "Name", "Value"],
         ["APIKeyId"]
     ),
     part!(
@@ -160,7 +154,6 @@ pub(super) const TYPES: &[Type] = &[
         "id",
         "UsagePlanId",
         false,
-        [],
         ["Id"]
     ),
     part!(
@@ -169,7 +162,6 @@ pub(super) const TYPES: &[Type] = &[
         "id",
         "KeyId",
         false,
-        ["*"],
         ["Id"]
     ),
     part!(
@@ -178,7 +170,6 @@ pub(super) const TYPES: &[Type] = &[
         "domainName",
         "DomainName",
         false,
-        ["DomainName"],
         [
             "DistributionDomainName",
             "DistributionHostedZoneId",
@@ -214,17 +205,6 @@ async fn create(job: &Job<'_>, part: Part) -> Result<Physical, Failure> {
                 .map(|name| ("Name".to_owned(), name.clone())),
         );
     }
-    if part.noun == "Deployment" {
-        let canary = input.remove("DeploymentCanarySettings");
-        input.extend(canary.map(|canary| ("CanarySettings".to_owned(), canary)));
-        // The settings of the stage come with the deployment.
-        if let Some(Value::Object(stage)) = input.remove("StageDescription") {
-            let variables = stage.get("Variables").cloned();
-            input.extend(variables.map(|variables| ("Variables".to_owned(), variables)));
-            let description = stage.get("Description").cloned();
-            input.extend(description.map(|text| ("StageDescription".to_owned(), text)));
-        }
-    }
     let answer = job
         .call(
             SERVICE,
@@ -236,9 +216,6 @@ async fn create(job: &Job<'_>, part: Part) -> Result<Physical, Failure> {
     let mut handle = json!({ part.id: id });
     if part.is_of_api {
         handle["RestApiId"] = job.text("RestApiId").into();
-    }
-    if part.noun == "Deployment" {
-        handle["StageName"] = job.text("StageName").into();
     }
     if part.noun == "UsagePlanKey" {
         handle["UsagePlanId"] = job.text("UsagePlanId").into();
@@ -256,17 +233,12 @@ async fn create(job: &Job<'_>, part: Part) -> Result<Physical, Failure> {
     Ok(physical(id, attributes, handle))
 }
 
-async fn delete(job: &Job<'_>, part: Part) -> Result<(), Failure> {
-    let stage = job.handle("StageName");
-    if part.noun == "Deployment" && !stage.is_null() {
-        // The stage that came with the deployment goes with it, unless it has a newer one.
-        let place = json!({ "RestApiId": job.handle("RestApiId"), "StageName": stage });
-        let found = job.call(SERVICE, "GetStage", place.clone()).await;
-        if found.is_ok_and(|found| member(&found, "deploymentId") == job.id()) {
-            job.remove(SERVICE, "DeleteStage", place).await?;
-        }
-    }
-    of_handle(job, &format!("Delete{}", part.noun)).await
+/// Patches the changed properties of a part.
+async fn update(job: &Job<'_>, noun: &str) -> Result<Physical, Failure> {
+    let part = job.unchanged().await?;
+    let desired = patches::changed(job, &["StageKeys"]);
+    patches::apply(job, noun, part.handle.clone().into(), &desired).await?;
+    Ok(part)
 }
 
 /// Runs an operation that takes what the handle has.
@@ -276,15 +248,6 @@ async fn of_handle(job: &Job<'_>, operation: &str) -> Result<(), Failure> {
         .map(|before| before.handle.clone())
         .unwrap_or_default();
     job.remove(SERVICE, operation, Value::Object(handle)).await
-}
-
-/// Returns a patch that sets the members that a map has.
-pub(super) fn patch(members: &[(&str, Option<Value>)]) -> Value {
-    let set = members.iter().filter_map(|(path, value)| {
-        let value = value.as_ref().filter(|value| !value.is_null())?;
-        Some(json!({ "op": "replace", "path": path, "value": text(value) }))
-    });
-    set.collect()
 }
 
 async fn rest_api(job: &Job<'_>) -> Result<Physical, Failure> {
@@ -312,6 +275,18 @@ async fn rest_api(job: &Job<'_>) -> Result<Physical, Failure> {
             "Body": body,
         });
         job.call(SERVICE, "PutRestApi", input).await?;
+        // The properties beside the document overrule it. Media types of both count.
+        let own = job
+            .properties
+            .iter()
+            .map(|(name, value)| (name.as_str(), value.clone()));
+        let is_setting = |name: &str| {
+            !OF_IMPORTS.contains(&name) && !["BinaryMediaTypes", "Tags"].contains(&name)
+        };
+        let own: Vec<_> = own
+            .filter(|(name, _)| is_setting(name) && job.given.contains_key(*name))
+            .collect();
+        patches::apply(job, "RestApi", json!({ "RestApiId": id }), &own).await?;
     }
     let input = json!({ "RestApiId": id, "Limit": 500 });
     let resources = job.call(SERVICE, "GetResources", input).await?;
@@ -346,26 +321,10 @@ async fn bare_api(job: &Job<'_>, name: &str) -> Result<String, Failure> {
             Ok(member(&made, "id"))
         }
         Some(before) => {
-            let changed = |name: &str| {
-                job.property(name)
-                    .filter(|_| job.changed.contains(name))
-                    .cloned()
-            };
-            let patch = patch(&[
-                ("/name", changed("Name")),
-                ("/description", changed("Description")),
-                ("/policy", changed("Policy")),
-                ("/apiKeySource", changed("ApiKeySourceType")),
-                ("/minimumCompressionSize", changed("MinimumCompressionSize")),
-                (
-                    "/disableExecuteApiEndpoint",
-                    changed("DisableExecuteApiEndpoint"),
-                ),
-            ]);
-            if patch.as_array().is_some_and(|patch| !patch.is_empty()) {
-                let input = json!({ "RestApiId": before.id, "PatchOperations": patch });
-                job.call(SERVICE, "UpdateRestApi", input).await?;
-            }
+            let mut desired = patches::changed(job, &OF_IMPORTS);
+            desired.retain(|(property, _)| *property != "Name");
+            desired.push(("Name", name.into()));
+            patches::apply(job, "RestApi", json!({ "RestApiId": before.id }), &desired).await?;
             Ok(before.id.clone())
         }
     }
@@ -390,6 +349,8 @@ async fn method(job: &Job<'_>) -> Result<Physical, Failure> {
         with_place(&Value::Object(job.properties.clone())),
     )
     .await?;
+    let id = job.label(100);
+    job.note_handle(&id, place.clone());
     let list = |value: Option<&Value>| value.and_then(Value::as_array).cloned().unwrap_or_default();
     for response in list(job.property("MethodResponses")) {
         job.call(SERVICE, "PutMethodResponse", with_place(&response))
@@ -408,9 +369,6 @@ async fn method(job: &Job<'_>) -> Result<Physical, Failure> {
                 .await?;
         }
     }
-    let id = job
-        .before
-        .map_or_else(|| job.name("", 100), |before| before.id.clone());
     Ok(physical(id, Value::Null, place))
 }
 
@@ -418,26 +376,15 @@ async fn gateway_response(job: &Job<'_>) -> Result<Physical, Failure> {
     let input = Value::Object(job.properties.clone());
     job.call(SERVICE, "PutGatewayResponse", input).await?;
     let handle = json!({ "RestApiId": job.property("RestApiId"), "ResponseType": job.property("ResponseType") });
-    let id = job
-        .before
-        .map_or_else(|| job.name("", 100), |before| before.id.clone());
+    let id = job.label(100);
     Ok(physical(id.as_str(), json!({ "Id": id }), handle))
 }
 
 async fn account(job: &Job<'_>) -> Result<Physical, Failure> {
-    let patch = patch(&[(
-        "/cloudwatchRoleArn",
-        job.property("CloudWatchRoleArn").cloned(),
-    )]);
-    job.call(
-        SERVICE,
-        "UpdateAccount",
-        json!({ "PatchOperations": patch }),
-    )
-    .await?;
-    let id = job
-        .before
-        .map_or_else(|| job.name("", 100), |before| before.id.clone());
+    let role = job.property("CloudWatchRoleArn").cloned();
+    let desired = Vec::from_iter(role.map(|role| ("CloudWatchRoleArn", role)));
+    patches::apply(job, "Account", json!({}), &desired).await?;
+    let id = job.label(100);
     Ok(physical(id.as_str(), json!({ "Id": id }), Value::Null))
 }
 

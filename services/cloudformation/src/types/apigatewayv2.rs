@@ -3,7 +3,7 @@
 use hearth_kit::Failure;
 use serde_json::{Value, json};
 
-use super::job::{member, physical};
+use super::job::{member, physical, shaped};
 use super::rows::{Row, row};
 use super::{Job, Type};
 use crate::documents::Physical;
@@ -21,10 +21,21 @@ const fn of_api(noun: &'static str, id: &'static str) -> Row {
     }
 }
 
+const STAGE: Row = of_api("Stage", "StageName");
+
+/// Builds the type of a part of an API's definition: name, row, attributes.
+macro_rules! part {
+    ($name:literal, $row:expr, $attributes:expr) => {
+        Type {
+            update: |job| Box::pin(update_part(job, $row)),
+            ..row!($name, $row, $attributes)
+        }
+    };
+}
+
 pub(super) const TYPES: &[Type] = &[
     Type {
         name: "AWS::ApiGatewayV2::Api",
-        replacing: &["ProtocolType"],
         attributes: &["ApiEndpoint", "ApiId", "ExecuteApiArn"],
         create: |job| Box::pin(api(job)),
         update: |job| Box::pin(api(job)),
@@ -35,43 +46,39 @@ pub(super) const TYPES: &[Type] = &[
             })
         },
     },
-    row!(
-        "AWS::ApiGatewayV2::Stage",
-        of_api("Stage", "StageName"),
-        ["ApiId", "StageName"],
-        []
-    ),
-    row!(
+    Type {
+        name: "AWS::ApiGatewayV2::Stage",
+        attributes: &[],
+        create: |job| Box::pin(STAGE.create(job)),
+        update: |job| Box::pin(update_stage(job)),
+        delete: |job| Box::pin(STAGE.delete(job)),
+    },
+    part!(
         "AWS::ApiGatewayV2::Route",
         of_api("Route", "RouteId"),
-        ["ApiId"],
         ["RouteId"]
     ),
-    row!(
+    part!(
         "AWS::ApiGatewayV2::Integration",
         of_api("Integration", "IntegrationId"),
-        ["ApiId", "IntegrationType"],
         ["IntegrationId"]
     ),
     row!(
         "AWS::ApiGatewayV2::Deployment",
         of_api("Deployment", "DeploymentId"),
-        ["ApiId"],
         ["DeploymentId"]
     ),
-    row!(
+    part!(
         "AWS::ApiGatewayV2::Authorizer",
         of_api("Authorizer", "AuthorizerId"),
-        ["ApiId"],
         ["AuthorizerId"]
     ),
-    row!(
+    part!(
         "AWS::ApiGatewayV2::Model",
         of_api("Model", "ModelId"),
-        ["ApiId"],
         ["ModelId"]
     ),
-    row!(
+    part!(
         "AWS::ApiGatewayV2::RouteResponse",
         Row {
             service: SERVICE,
@@ -80,10 +87,9 @@ pub(super) const TYPES: &[Type] = &[
             answer: "RouteResponseId",
             path: &["ApiId", "RouteId"]
         },
-        ["ApiId", "RouteId", "RouteResponseKey"],
         ["RouteResponseId"]
     ),
-    row!(
+    part!(
         "AWS::ApiGatewayV2::IntegrationResponse",
         Row {
             service: SERVICE,
@@ -92,7 +98,6 @@ pub(super) const TYPES: &[Type] = &[
             answer: "IntegrationResponseId",
             path: &["ApiId", "IntegrationId"]
         },
-        ["ApiId", "IntegrationId"],
         ["IntegrationResponseId"]
     ),
     row!(
@@ -104,7 +109,6 @@ pub(super) const TYPES: &[Type] = &[
             answer: "DomainName",
             path: &[]
         },
-        ["DomainName"],
         [
             "RegionalDomainName",
             "RegionalHostedZoneId",
@@ -120,7 +124,6 @@ pub(super) const TYPES: &[Type] = &[
             answer: "ApiMappingId",
             path: &["DomainName"]
         },
-        ["DomainName"],
         ["ApiMappingId"]
     ),
 ];
@@ -128,17 +131,14 @@ pub(super) const TYPES: &[Type] = &[
 /// Makes or changes an API. One with an OpenAPI document is imported.
 async fn api(job: &Job<'_>) -> Result<Physical, Failure> {
     let mut input = job.properties.clone();
-    if let Some(tags) = input.get_mut("Tags") {
-        *tags = job.tag_map();
-    }
+    input.insert("Tags".to_owned(), job.tag_map());
     let body = match job.property("BodyS3Location") {
         Some(place) => Some(crate::source::object(job.cx, place).await?),
         None => job.property("Body").map(crate::functions::text),
     };
     let answer = match (body, job.before) {
         (Some(body), before) => {
-            let mut import =
-                json!({ "Body": body, "FailOnWarnings": job.property("FailOnWarnings") });
+            let mut import = json!({ "Body": body, "Basepath": job.property("BasePath"), "FailOnWarnings": job.property("FailOnWarnings") });
             if before.is_some() {
                 import["ApiId"] = job.id().into();
             }
@@ -149,7 +149,12 @@ async fn api(job: &Job<'_>) -> Result<Physical, Failure> {
             };
             let imported = job.call(SERVICE, operation, import).await?;
             let id = member(&imported, "ApiId");
-            job.note(&physical(id, Value::Null, Value::Null));
+            job.note(&physical(id.as_str(), Value::Null, Value::Null));
+            if before.is_none() && !job.tags().is_empty() {
+                let arn = format!("arn:aws:apigateway:{}::/apis/{id}", job.cx.region);
+                let input = json!({ "ResourceArn": arn, "Tags": job.tag_map() });
+                job.call(SERVICE, "TagResource", input).await?;
+            }
             // The properties beside the document overrule it.
             let own: Vec<&str> = [
                 "Name",
@@ -172,7 +177,12 @@ async fn api(job: &Job<'_>) -> Result<Physical, Failure> {
         (None, None) => job.call(SERVICE, "CreateApi", Value::Object(input)).await?,
         (None, Some(_)) => {
             input.insert("ApiId".to_owned(), job.id().into());
-            job.call(SERVICE, "UpdateApi", Value::Object(input)).await?
+            let response = job.update(SERVICE, "UpdateApi", input).await?;
+            if job.is_removed("CorsConfiguration") {
+                let api = json!({ "ApiId": job.id() });
+                job.remove(SERVICE, "DeleteCorsConfiguration", api).await?;
+            }
+            response
         }
     };
     let id = member(&answer, "ApiId");
@@ -182,4 +192,30 @@ async fn api(job: &Job<'_>) -> Result<Physical, Failure> {
         "ExecuteApiArn": job.cx.arn("execute-api", &id),
     });
     Ok(physical(id, attributes, Value::Null))
+}
+
+/// Updates a part of an API's definition. The service resets the members that are null.
+async fn update_part(job: &Job<'_>, row: Row) -> Result<Physical, Failure> {
+    let operation = format!("Update{}", row.noun);
+    let mut input = job.properties.clone();
+    input.insert(row.id.to_owned(), job.id().into());
+    let mut input = shaped(job.cx, SERVICE, &operation, input.into());
+    for name in job.changed.iter().filter(|name| job.is_removed(name)) {
+        input[name] = Value::Null;
+    }
+    job.cx.call(SERVICE, &operation, input).await?;
+    job.unchanged().await
+}
+
+async fn update_stage(job: &Job<'_>) -> Result<Physical, Failure> {
+    let stage = STAGE.update(job).await?;
+    if job.is_removed("AccessLogSettings") {
+        job.remove(
+            SERVICE,
+            "DeleteAccessLogSettings",
+            stage.handle.clone().into(),
+        )
+        .await?;
+    }
+    Ok(stage)
 }

@@ -14,7 +14,6 @@ const NAME_MAX: usize = 255;
 pub(super) const TYPES: &[Type] = &[
     Type {
         name: "AWS::CloudWatch::Alarm",
-        replacing: &["AlarmName"],
         attributes: &["Arn"],
         create: |job| Box::pin(alarm(job, "PutMetricAlarm")),
         update: |job| Box::pin(alarm(job, "PutMetricAlarm")),
@@ -22,7 +21,6 @@ pub(super) const TYPES: &[Type] = &[
     },
     Type {
         name: "AWS::CloudWatch::CompositeAlarm",
-        replacing: &["AlarmName"],
         attributes: &["Arn"],
         create: |job| Box::pin(alarm(job, "PutCompositeAlarm")),
         update: |job| Box::pin(alarm(job, "PutCompositeAlarm")),
@@ -30,7 +28,6 @@ pub(super) const TYPES: &[Type] = &[
     },
     Type {
         name: "AWS::CloudWatch::Dashboard",
-        replacing: &["DashboardName"],
         attributes: &[],
         create: |job| Box::pin(dashboard(job)),
         update: |job| Box::pin(dashboard(job)),
@@ -77,30 +74,7 @@ async fn alarm(job: &Job<'_>, operation: &str) -> Result<Physical, Failure> {
     input.insert("Tags".to_owned(), job.tag_list());
     job.call(SERVICE, operation, Value::Object(input)).await?;
     let arn = job.cx.arn(SERVICE, &format!("alarm:{name}"));
-    if job.before.is_some() {
-        tag(job, &arn).await?;
-    }
     Ok(physical(name, json!({ "Arn": arn }), Value::Null))
-}
-
-/// Gives an alarm its tags. The operations take them for new alarms alone.
-async fn tag(job: &Job<'_>, arn: &str) -> Result<(), Failure> {
-    let of = json!({ "ResourceARN": arn });
-    let listed = job.call(SERVICE, "ListTagsForResource", of).await?;
-    let listed = listed.get("Tags").and_then(Value::as_array);
-    let wanted = job.tags();
-    let keys = listed.into_iter().flatten();
-    let keys = keys.filter_map(|tag| tag["Key"].as_str());
-    let old: Vec<&str> = keys.filter(|key| !wanted.contains_key(*key)).collect();
-    if !old.is_empty() {
-        let input = json!({ "ResourceARN": arn, "TagKeys": old });
-        job.call(SERVICE, "UntagResource", input).await?;
-    }
-    if !wanted.is_empty() {
-        let input = json!({ "ResourceARN": arn, "Tags": job.tag_list() });
-        job.call(SERVICE, "TagResource", input).await?;
-    }
-    Ok(())
 }
 
 async fn delete_alarm(job: &Job<'_>) -> Result<(), Failure> {

@@ -22,7 +22,6 @@ const CLIENT: Row = Row {
 pub(super) const TYPES: &[Type] = &[
     Type {
         name: "AWS::Cognito::UserPool",
-        replacing: &[],
         attributes: &["Arn", "ProviderName", "ProviderURL", "UserPoolId"],
         create: |job| Box::pin(create_pool(job)),
         update: |job| Box::pin(update_pool(job)),
@@ -35,10 +34,9 @@ pub(super) const TYPES: &[Type] = &[
     },
     Type {
         name: "AWS::Cognito::UserPoolClient",
-        replacing: &["UserPoolId", "GenerateSecret"],
         attributes: &["ClientId", "ClientSecret"],
         create: |job| Box::pin(create_client(job)),
-        update: |job| Box::pin(CLIENT.update(job)),
+        update: |job| Box::pin(update_client(job)),
         delete: |job| Box::pin(CLIENT.delete(job)),
     },
     row!(
@@ -50,12 +48,10 @@ pub(super) const TYPES: &[Type] = &[
             answer: "ResourceServer.Identifier",
             path: &["UserPoolId"],
         },
-        ["UserPoolId", "Identifier"],
         []
     ),
     Type {
         name: "AWS::Cognito::UserPoolDomain",
-        replacing: &["UserPoolId", "Domain"],
         attributes: &["CloudFrontDistribution"],
         create: |job| Box::pin(domain(job, "CreateUserPoolDomain")),
         update: |job| Box::pin(domain(job, "UpdateUserPoolDomain")),
@@ -63,7 +59,6 @@ pub(super) const TYPES: &[Type] = &[
     },
     Type {
         name: "AWS::Cognito::UserPoolGroup",
-        replacing: &["UserPoolId", "GroupName"],
         attributes: &[],
         create: |job| Box::pin(named(job, "CreateGroup", ("GroupName", 128))),
         update: |job| Box::pin(named(job, "UpdateGroup", ("GroupName", 128))),
@@ -71,18 +66,16 @@ pub(super) const TYPES: &[Type] = &[
     },
     Type {
         name: "AWS::Cognito::UserPoolUser",
-        replacing: &["*"],
         attributes: &[],
         create: |job| Box::pin(named(job, ADMIN_CREATE, ("Username", 128))),
-        update: |job| Box::pin(async move { Ok(job.before.cloned().unwrap_or_default()) }),
+        update: |job| Box::pin(job.unchanged()),
         delete: |job| Box::pin(remove(job, "AdminDeleteUser", "Username")),
     },
     Type {
         name: "AWS::Cognito::UserPoolUserToGroupAttachment",
-        replacing: &["*"],
         attributes: &[],
         create: |job| Box::pin(attach(job)),
-        update: |job| Box::pin(async move { Ok(job.before.cloned().unwrap_or_default()) }),
+        update: |job| Box::pin(job.unchanged()),
         delete: |job| {
             Box::pin(async move {
                 let handle = job.before.map(|before| before.handle.clone());
@@ -98,6 +91,16 @@ async fn create_client(job: &Job<'_>) -> Result<Physical, Failure> {
     let mut input = job.properties.clone();
     input.insert("ClientName".to_owned(), job.name("ClientName", 128).into());
     CLIENT.create_of(job, input).await
+}
+
+/// Changes a client. The operation resets the members that it does not get.
+async fn update_client(job: &Job<'_>) -> Result<Physical, Failure> {
+    let mut input = job.properties.clone();
+    input.insert("ClientId".to_owned(), job.id().into());
+    input.insert("ClientName".to_owned(), job.name("ClientName", 128).into());
+    job.call(SERVICE, "UpdateUserPoolClient", input.into())
+        .await?;
+    job.unchanged().await
 }
 
 /// Returns the properties of a pool with the names of the operations.
@@ -131,15 +134,6 @@ async fn create_pool(job: &Job<'_>) -> Result<Physical, Failure> {
 
 /// Changes a pool. A new pool would have no users, so no change replaces it.
 async fn update_pool(job: &Job<'_>) -> Result<Physical, Failure> {
-    let lasting = [
-        "AliasAttributes",
-        "UsernameAttributes",
-        "UsernameConfiguration",
-    ];
-    if let Some(name) = lasting.iter().find(|name| job.changed.contains(**name)) {
-        let text = format!("Updates are not allowed for property - {name}.");
-        return Err(Failure::new("InvalidRequest", text, 400));
-    }
     let id = json!({ "UserPoolId": job.id() });
     if job.changed.contains("Schema") {
         let answer = job.call(SERVICE, "DescribeUserPool", id.clone()).await?;
@@ -190,7 +184,7 @@ async fn named(
     };
     let mut input = job.properties.clone();
     input.insert(property.to_owned(), name.as_str().into());
-    let answer = job.call(SERVICE, operation, Value::Object(input)).await?;
+    let answer = job.update(SERVICE, operation, input).await?;
     // The pool may choose the username itself.
     let user = answer.get("User").and_then(Value::as_object);
     let name = user.map_or(name, |user| member(user, "Username"));

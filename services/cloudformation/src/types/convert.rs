@@ -4,7 +4,7 @@
 use hearth_aws_protocol::shape::{Kind, Shape};
 use serde_json::{Map, Value};
 
-use crate::functions::text;
+use crate::functions::{boolean, text};
 
 /// Returns a value in the form of a shape. Members that the shape does not have are left out.
 pub(crate) fn to_shape(value: Value, shape: &Shape) -> Value {
@@ -58,9 +58,17 @@ pub(crate) fn to_shape(value: Value, shape: &Shape) -> Value {
                 .and_then(|text| hearth_core::json::from_str(text.trim()).ok());
             parsed.filter(Value::is_number).unwrap_or(value)
         }
-        Kind::Boolean => match value.as_str() {
-            Some(text) => Value::Bool(text.eq_ignore_ascii_case("true")),
-            None => value,
-        },
+        Kind::Boolean => boolean(&value).map_or(value, Value::Bool),
+    }
+}
+
+/// Returns the value that clears a member in an update. Numbers and enums have none.
+pub(crate) fn empty(shape: &Shape) -> Option<Value> {
+    match &shape.kind {
+        Kind::Structure { .. } | Kind::Map { .. } => Some(Map::new().into()),
+        Kind::List { .. } => Some(Value::Array(Vec::new())),
+        Kind::String { values: [], .. } => Some("".into()),
+        Kind::Boolean => Some(false.into()),
+        _ => None,
     }
 }

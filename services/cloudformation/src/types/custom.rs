@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use hearth_core::Arn;
 use hearth_kit::{Context, Failure};
 use serde_json::{Map, Value, json};
 
@@ -9,32 +10,31 @@ use super::job::physical;
 use super::{Job, Type};
 use crate::documents::Physical;
 use crate::functions::{strings, text};
-use crate::{dynamic, macros, nested, signals};
+use crate::{dynamic, macros, nested, requests, signals};
 
 /// The longest wait for a custom resource: "The default value is 3600 seconds (1 hour)."
 const ANSWER_TIMEOUT: Duration = Duration::from_hours(1);
+
+pub(super) const NAME: &str = "AWS::CloudFormation::CustomResource";
 
 pub(super) const TYPES: &[Type] = &[
     // CDK's statistics about its own use, which stay in the template.
     Type {
         name: "AWS::CDK::Metadata",
-        replacing: &[],
         attributes: &[],
         create: |job| Box::pin(async { Ok(physical(job.name("", 128), Value::Null, Value::Null)) }),
-        update: |job| Box::pin(async { Ok(job.before.cloned().unwrap_or_default()) }),
+        update: |job| Box::pin(job.unchanged()),
         delete: |_| Box::pin(async { Ok(()) }),
     },
     Type {
-        name: "AWS::CloudFormation::CustomResource",
-        replacing: &["ServiceToken"],
+        name: NAME,
         attributes: &["*"],
         create: |job| Box::pin(ask(job, "Create")),
         update: |job| Box::pin(ask(job, "Update")),
         delete: |job| Box::pin(async move { ask(job, "Delete").await.map(drop) }),
     },
     Type {
-        name: "AWS::CloudFormation::Stack",
-        replacing: &[],
+        name: nested::TYPE,
         attributes: &["*"],
         create: |job| Box::pin(nested::create(job)),
         update: |job| Box::pin(nested::update(job)),
@@ -42,7 +42,6 @@ pub(super) const TYPES: &[Type] = &[
     },
     Type {
         name: "AWS::CloudFormation::WaitConditionHandle",
-        replacing: &["*"],
         attributes: &[],
         create: |job| Box::pin(handle(job)),
         update: |job| Box::pin(handle(job)),
@@ -52,7 +51,6 @@ pub(super) const TYPES: &[Type] = &[
     },
     Type {
         name: "AWS::CloudFormation::WaitCondition",
-        replacing: &["*"],
         attributes: &["Data"],
         create: |job| Box::pin(wait(job)),
         update: |job| Box::pin(wait(job)),
@@ -60,7 +58,6 @@ pub(super) const TYPES: &[Type] = &[
     },
     Type {
         name: "AWS::CloudFormation::Macro",
-        replacing: &["Name"],
         attributes: &[],
         create: |job| Box::pin(macros::create(job)),
         update: |job| Box::pin(macros::create(job)),
@@ -71,9 +68,9 @@ pub(super) const TYPES: &[Type] = &[
 /// Sends a request to the function of a custom resource, and waits for its answer. Source:
 /// <https://docs.aws.amazon.com/AWSCloudFormation/latest/UserGuide/crpg-ref.html>
 async fn ask(job: &Job<'_>, request: &str) -> Result<Physical, Failure> {
-    let before = job
-        .before
-        .map(|before| before.handle.get("Properties").cloned().unwrap_or_default());
+    // After a failed update, the old properties are those that the provider was asked for last.
+    let handle = job.before.and_then(|before| before.handles().last());
+    let before = handle.map(|handle| handle.get("Properties").cloned().unwrap_or_default());
     // The stored properties have references in place of secrets.
     let kept = match (&before, request) {
         (Some(before), "Delete") => before.clone(),
@@ -81,13 +78,20 @@ async fn ask(job: &Job<'_>, request: &str) -> Result<Physical, Failure> {
     };
     let (properties, before) = with_secrets(job.cx, (&kept, before), request).await?;
     let function = properties.get("ServiceToken").map(text).unwrap_or_default();
-    let token = format!("{}-{}", job.token, request.to_lowercase());
+    let seconds = properties.get("ServiceTimeout").map(text);
+    let seconds = seconds.and_then(|text| text.trim().parse().ok());
+    let (stack, id) = (job.stack, job.id());
+    let token = format!(
+        "{} {} {} {request} {id}",
+        job.token, stack.operation_id, stack.is_rollback
+    );
+    let token = requests::digest(&token);
     let mut event = json!({
         "RequestType": request,
         "ServiceToken": function,
         "ResponseURL": signals::url(job.cx, &token),
         "StackId": job.stack.id,
-        "RequestId": job.token,
+        "RequestId": token,
         "LogicalResourceId": job.logical_id,
         "ResourceType": job.kind,
         "ResourceProperties": properties,
@@ -101,8 +105,7 @@ async fn ask(job: &Job<'_>, request: &str) -> Result<Physical, Failure> {
     // A gateway that goes on with the operation of another one asks again only if it cannot know
     // whether the function was asked. The request has the same id then.
     if signals::open(job.cx, &token).await? {
-        let input = json!({ "FunctionName": function, "InvocationType": "Event", "Payload": event.to_string() });
-        if let Err(failure) = job.cx.call("lambda", "Invoke", input).await {
+        if let Err(failure) = send(job, &function, &event).await {
             signals::close(job.cx, &token).await?;
             // Without the function there is nothing left that could delete the resource.
             if request == "Delete" && failure.is_missing() {
@@ -112,15 +115,17 @@ async fn ask(job: &Job<'_>, request: &str) -> Result<Physical, Failure> {
         }
         signals::asked(job.cx, &token).await?;
     }
-    let seconds = job
-        .text("ServiceTimeout")
-        .and_then(|text| text.parse().ok());
+    if request == "Update" {
+        job.note_handle(job.id(), json!({ "Properties": kept }));
+    }
     let timeout = seconds
         .map_or(ANSWER_TIMEOUT, Duration::from_secs)
         .min(ANSWER_TIMEOUT);
-    let answers = signals::wait(job.cx, &token, (1, timeout)).await?;
-    signals::close(job.cx, &token).await?;
-    let answer = answers.into_iter().next().unwrap_or_default();
+    let answers = signals::wait(job.cx, &token, (1, timeout)).await;
+    if !answers.as_ref().is_err_and(Failure::is_passing) {
+        signals::close(job.cx, &token).await?;
+    }
+    let answer = answers?.into_iter().next().unwrap_or_default();
     let member = |name: &str| answer.get(name).map(text).unwrap_or_default();
     let handle = json!({ "Properties": kept });
     job.note(&physical(member("PhysicalResourceId"), Value::Null, handle));
@@ -136,6 +141,21 @@ async fn ask(job: &Job<'_>, request: &str) -> Result<Physical, Failure> {
     let id = id.unwrap_or_else(|| job.id().to_owned());
     let data = answer.get("Data").cloned().unwrap_or_default();
     Ok(physical(id, data, json!({ "Properties": kept })))
+}
+
+/// Sends a request to the provider of a custom resource, which is a topic or a function.
+async fn send(job: &Job<'_>, provider: &str, event: &Value) -> Result<(), Failure> {
+    let event = event.to_string();
+    let sent = if Arn::parts(provider).service == "sns" {
+        let subject = "AWS CloudFormation custom resource request";
+        let input = json!({ "TopicArn": provider, "Subject": subject, "Message": event });
+        job.cx.call("sns", "Publish", input).await
+    } else {
+        let input =
+            json!({ "FunctionName": provider, "InvocationType": "Event", "Payload": event });
+        job.cx.call("lambda", "Invoke", input).await
+    };
+    sent.map(drop)
 }
 
 /// Returns the new and the old properties with the secrets that they refer to.

@@ -11,7 +11,6 @@ use crate::functions::text;
 pub(super) const TYPES: &[Type] = &[
     Type {
         name: "AWS::SSM::Parameter",
-        replacing: &["Name", "DataType"],
         attributes: &["Arn", "Type", "Value"],
         create: |job| Box::pin(parameter(job)),
         update: |job| Box::pin(parameter(job)),
@@ -24,7 +23,6 @@ pub(super) const TYPES: &[Type] = &[
     },
     Type {
         name: "AWS::SecretsManager::Secret",
-        replacing: &["Name"],
         attributes: &["Id"],
         create: |job| Box::pin(secret(job)),
         update: |job| Box::pin(update_secret(job)),
@@ -37,7 +35,6 @@ pub(super) const TYPES: &[Type] = &[
     },
     Type {
         name: "AWS::SecretsManager::ResourcePolicy",
-        replacing: &["SecretId"],
         attributes: &["Id"],
         create: |job| Box::pin(secret_policy(job)),
         update: |job| Box::pin(secret_policy(job)),
@@ -54,7 +51,6 @@ pub(super) const TYPES: &[Type] = &[
     },
     Type {
         name: "AWS::SecretsManager::RotationSchedule",
-        replacing: &["SecretId"],
         attributes: &["Id"],
         create: |job| Box::pin(rotation(job)),
         update: |job| Box::pin(rotation(job)),
@@ -71,7 +67,6 @@ pub(super) const TYPES: &[Type] = &[
     },
     Type {
         name: "AWS::Logs::LogGroup",
-        replacing: &["LogGroupName"],
         attributes: &["Arn", "LogGroupArn"],
         create: |job| Box::pin(log_group(job)),
         update: |job| Box::pin(log_group(job)),
@@ -88,7 +83,6 @@ pub(super) const TYPES: &[Type] = &[
     },
     Type {
         name: "AWS::Logs::ResourcePolicy",
-        replacing: &["PolicyName"],
         attributes: &[],
         create: |job| Box::pin(log_policy(job)),
         update: |job| Box::pin(log_policy(job)),
@@ -120,8 +114,10 @@ async fn parameter(job: &Job<'_>) -> Result<Physical, Failure> {
         Some(_) => drop(input.insert("Overwrite".to_owned(), true.into())),
         None => drop(input.insert("Tags".to_owned(), job.tag_list())),
     }
-    job.call("ssm", "PutParameter", Value::Object(input))
-        .await?;
+    // Each call creates a version.
+    if job.before.is_none() || job.changed.iter().any(|name| name != "Tags") {
+        job.update("ssm", "PutParameter", input).await?;
+    }
     let path = name.trim_start_matches('/');
     let arn = job.cx.arn("ssm", &format!("parameter/{path}"));
     let attributes = json!({ "Arn": arn, "Type": job.text("Type"), "Value": job.text("Value") });
@@ -177,12 +173,18 @@ async fn update_secret(job: &Job<'_>) -> Result<Physical, Failure> {
     } else {
         None
     };
-    let input = json!({ "SecretId": job.id(), "Description": job.text("Description"), "KmsKeyId": job.text("KmsKeyId"), "SecretString": value });
-    job.call("secretsmanager", "UpdateSecret", input).await?;
-    if job.changed.contains("Tags") && !job.tags().is_empty() {
-        let input = json!({ "SecretId": job.id(), "Tags": job.tag_list() });
-        job.call("secretsmanager", "TagResource", input).await?;
+    let mut input = job.properties.clone();
+    input.insert("SecretId".to_owned(), job.id().into());
+    // A secret keeps its value if the template no longer has one.
+    input.insert("SecretString".to_owned(), value.into());
+    for name in ["Description", "KmsKeyId"] {
+        if job.is_removed(name) {
+            input.insert(name.to_owned(), "".into());
+        }
     }
+    input.remove("Type");
+    job.call("secretsmanager", "UpdateSecret", input.into())
+        .await?;
     Ok(job.before.cloned().unwrap_or_default())
 }
 
@@ -219,7 +221,7 @@ async fn log_group(job: &Job<'_>) -> Result<Physical, Failure> {
     if job.before.is_none() {
         let input = json!({ "logGroupName": name, "kmsKeyId": job.text("KmsKeyId"), "logGroupClass": job.text("LogGroupClass"), "tags": job.tag_map() });
         match job.call("logs", "CreateLogGroup", input).await {
-            Err(failure) if failure.is_taken() && job.text("LogGroupName").is_none() => {}
+            Err(failure) if failure.is_taken() && job.is_own("LogGroupName") => {}
             made => drop(made?),
         }
     }

@@ -16,20 +16,6 @@ macro_rules! rule {
     ($name:literal, $direction:literal) => {
         Type {
             name: $name,
-            replacing: &[
-                "CidrIp",
-                "CidrIpv6",
-                "DestinationPrefixListId",
-                "DestinationSecurityGroupId",
-                "FromPort",
-                "GroupId",
-                "GroupName",
-                "IpProtocol",
-                "SourcePrefixListId",
-                "SourceSecurityGroupId",
-                "SourceSecurityGroupName",
-                "ToPort",
-            ],
             attributes: &["Id"],
             create: |job| Box::pin(create_rule(job, $direction)),
             update: |job| Box::pin(describe_rule(job)),
@@ -41,7 +27,6 @@ macro_rules! rule {
 pub(super) const TYPES: &[Type] = &[
     Type {
         name: "AWS::EC2::SecurityGroup",
-        replacing: &["GroupDescription", "GroupName", "VpcId"],
         attributes: &["GroupId", "Id", "VpcId"],
         create: |job| Box::pin(create_group(job)),
         update: |job| Box::pin(update_group(job)),
@@ -112,8 +97,8 @@ fn inline_rules(job: &Job<'_>, direction: &str) -> Vec<Value> {
     }
 }
 
-/// Brings the rules of a group from those in its handle to those of the template. A rollback does
-/// not know of a change that failed, so a failure takes its earlier steps back.
+/// Brings the rules of a group from those in its handle to those of the template. A failure takes
+/// the earlier steps back, so that the handle stays true.
 async fn set_rules(job: &Job<'_>, mut group: Physical) -> Result<Physical, Failure> {
     let mut steps = Vec::new();
     for direction in DIRECTIONS {

@@ -11,13 +11,16 @@ const SERVICE: &str = "ecr";
 
 pub(super) const TYPES: &[Type] = &[Type {
     name: "AWS::ECR::Repository",
-    replacing: &["RepositoryName", "EncryptionConfiguration"],
     attributes: &["Arn", "RepositoryUri"],
     create: |job| Box::pin(create(job)),
     update: |job| Box::pin(update(job)),
     delete: |job| {
         Box::pin(async move {
-            let input = json!({ "repositoryName": job.id(), "force": true });
+            // The attributes have the properties of the last change.
+            let force = job
+                .before
+                .and_then(|before| before.attributes.get("EmptyOnDelete"));
+            let input = json!({ "repositoryName": job.id(), "force": force });
             job.remove(SERVICE, "DeleteRepository", input).await
         })
     },

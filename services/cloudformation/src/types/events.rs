@@ -11,7 +11,6 @@ use crate::functions::text;
 pub(super) const TYPES: &[Type] = &[
     Type {
         name: "AWS::Events::Rule",
-        replacing: &["Name", "EventBusName"],
         attributes: &["Arn"],
         create: |job| Box::pin(rule(job)),
         update: |job| Box::pin(rule(job)),
@@ -19,7 +18,6 @@ pub(super) const TYPES: &[Type] = &[
     },
     Type {
         name: "AWS::Events::EventBus",
-        replacing: &["Name"],
         attributes: &["Arn", "Name", "Policy"],
         create: |job| Box::pin(bus(job)),
         update: |job| Box::pin(bus(job)),
@@ -32,7 +30,6 @@ pub(super) const TYPES: &[Type] = &[
     },
     Type {
         name: "AWS::Events::EventBusPolicy",
-        replacing: &["StatementId", "EventBusName"],
         attributes: &[],
         create: |job| Box::pin(permission(job)),
         update: |job| Box::pin(permission(job)),
@@ -46,7 +43,6 @@ pub(super) const TYPES: &[Type] = &[
     },
     Type {
         name: "AWS::Events::Archive",
-        replacing: &["ArchiveName", "SourceArn"],
         attributes: &["ArchiveName", "Arn"],
         create: |job| Box::pin(named(job, "Archive", "ArchiveName")),
         update: |job| Box::pin(named(job, "Archive", "ArchiveName")),
@@ -59,7 +55,6 @@ pub(super) const TYPES: &[Type] = &[
     },
     Type {
         name: "AWS::Events::Connection",
-        replacing: &["Name"],
         attributes: &["Arn", "ArnForPolicy", "SecretArn"],
         create: |job| Box::pin(named(job, "Connection", "Name")),
         update: |job| Box::pin(named(job, "Connection", "Name")),
@@ -72,7 +67,6 @@ pub(super) const TYPES: &[Type] = &[
     },
     Type {
         name: "AWS::Events::ApiDestination",
-        replacing: &["Name"],
         attributes: &["Arn", "ArnForPolicy"],
         create: |job| Box::pin(named(job, "ApiDestination", "Name")),
         update: |job| Box::pin(named(job, "ApiDestination", "Name")),
@@ -114,7 +108,12 @@ async fn rule(job: &Job<'_>) -> Result<Physical, Failure> {
         None => job.name("Name", 64),
     };
     let place = json!({ "Name": name, "EventBusName": bus });
-    if job.before.is_none() && !job.is_own("Name") {
+    let id = match bus.rsplit('/').next().unwrap_or_default() {
+        "default" => name.clone(),
+        bus => format!("{bus}|{name}"),
+    };
+    // A rule on another bus is a new one, which replaces the old one.
+    if job.id() != id && !job.is_own("Name") {
         match job.call("events", "DescribeRule", place.clone()).await {
             Err(failure) if failure.is_missing() => {}
             Err(failure) => return Err(failure),
@@ -135,29 +134,34 @@ async fn rule(job: &Job<'_>) -> Result<Physical, Failure> {
         "Tags": job.before.is_none().then(|| job.tag_list()),
     }));
     let answer = job.call("events", "PutRule", input).await?;
-    let short = bus.rsplit('/').next().unwrap_or_default();
-    let id = match short {
-        "default" => name.clone(),
-        bus => format!("{bus}|{name}"),
-    };
     let arn = json!({ "Arn": member(&answer, "RuleArn") });
     let made = physical(id, arn, place.clone());
     job.note(&made);
-    let targets = job.property("Targets").and_then(Value::as_array);
-    let targets = targets.cloned().unwrap_or_default();
-    if job.before.is_some() {
-        let kept: Vec<String> = targets.iter().map(|target| text(&target["Id"])).collect();
-        remove_targets(job, &place, &kept).await?;
+    let targets = job.items("Targets");
+    if job.changed.contains("Targets") {
+        let is_wanted = |id: &str| targets.iter().any(|target| text(&target["Id"]) == id);
+        remove_targets(job, &place, |id| !is_wanted(id) && job.owns("Targets", id)).await?;
     }
     if !targets.is_empty() {
         let input = json!({ "Rule": name, "EventBusName": bus, "Targets": targets });
-        job.call("events", "PutTargets", input).await?;
+        let response = job.call("events", "PutTargets", input).await?;
+        if let Some(failed) = response.get("FailedEntries").and_then(|all| all.get(0)) {
+            return Err(Failure::new(
+                text(&failed["ErrorCode"]),
+                text(&failed["ErrorMessage"]),
+                400,
+            ));
+        }
     }
     Ok(made)
 }
 
-/// Removes the targets of a rule, except some.
-async fn remove_targets(job: &Job<'_>, place: &Value, kept: &[String]) -> Result<(), Failure> {
+/// Removes the targets of a rule whose ids `is_stale` selects.
+async fn remove_targets(
+    job: &Job<'_>,
+    place: &Value,
+    is_stale: impl Fn(&str) -> bool,
+) -> Result<(), Failure> {
     let mut input = json!({ "Rule": place["Name"], "EventBusName": place["EventBusName"] });
     let found = match job.call("events", "ListTargetsByRule", input.clone()).await {
         Err(failure) if failure.is_missing() => return Ok(()),
@@ -168,7 +172,7 @@ async fn remove_targets(job: &Job<'_>, place: &Value, kept: &[String]) -> Result
         .into_iter()
         .flatten()
         .map(|target| text(&target["Id"]));
-    let ids: Vec<String> = ids.filter(|id| !kept.contains(id)).collect();
+    let ids: Vec<String> = ids.filter(|id| is_stale(id)).collect();
     if ids.is_empty() {
         return Ok(());
     }
@@ -179,7 +183,7 @@ async fn remove_targets(job: &Job<'_>, place: &Value, kept: &[String]) -> Result
 async fn delete_rule(job: &Job<'_>) -> Result<(), Failure> {
     let place = job.before.map(|before| before.handle.clone());
     let place = Value::Object(place.unwrap_or_default());
-    remove_targets(job, &place, &[]).await?;
+    remove_targets(job, &place, |_| true).await?;
     job.remove("events", "DeleteRule", place).await
 }
 
@@ -207,7 +211,10 @@ async fn bus(job: &Job<'_>) -> Result<Physical, Failure> {
     let attributes = json!({ "Arn": arn, "Name": name, "Policy": policy });
     let made = physical(name.clone(), attributes, Value::Null);
     job.note(&made);
-    if !policy.is_null() {
+    if job.is_removed("Policy") {
+        let input = json!({ "EventBusName": name, "RemoveAllPermissions": true });
+        job.remove("events", "RemovePermission", input).await?;
+    } else if job.is_due("Policy") {
         let input = json!({ "EventBusName": name, "Policy": policy });
         job.call("events", "PutPermission", input).await?;
     }
@@ -228,7 +235,11 @@ async fn permission(job: &Job<'_>) -> Result<Physical, Failure> {
         "Principal": job.property("Principal"),
         "Condition": job.property("Condition"),
     }));
-    if let Some(Value::Object(statement)) = job.property("Statement") {
+    // Other statements of the same policy may be written at the same time.
+    let _lock = job.stack.lock.lock().await;
+    if let Some(statement) = job.property("Statement") {
+        let mut statement: Map<String, Value> = hearth_core::json::from_str(&text(statement))
+            .map_err(|_| Failure::new("InvalidRequest", "Statement is not a JSON object.", 400))?;
         let found = job
             .call("events", "DescribeEventBus", json!({ "Name": bus }))
             .await?;
@@ -236,7 +247,6 @@ async fn permission(job: &Job<'_>) -> Result<Physical, Failure> {
         let policy: Value = hearth_core::json::from_str(&policy).unwrap_or_default();
         let mut all = policy["Statement"].as_array().cloned().unwrap_or_default();
         all.retain(|one| one["Sid"] != id.as_str());
-        let mut statement = statement.clone();
         statement.insert("Sid".to_owned(), id.as_str().into());
         all.push(Value::Object(statement));
         let policy = json!({ "Version": "2012-10-17", "Statement": all });
@@ -266,7 +276,7 @@ async fn named(job: &Job<'_>, noun: &str, name_of: &str) -> Result<Physical, Fai
         "Create"
     };
     let operation = format!("{verb}{noun}");
-    job.call("events", &operation, Value::Object(input)).await?;
+    job.update("events", &operation, input).await?;
     let place = json!({ name_of: name });
     let found = job
         .call("events", &format!("Describe{noun}"), place)

@@ -13,7 +13,6 @@ const DESTINATIONS: [&str; 2] = ["ExtendedS3Destination", "S3Destination"];
 
 pub(super) const TYPES: &[Type] = &[Type {
     name: "AWS::KinesisFirehose::DeliveryStream",
-    replacing: &["DeliveryStreamName", "DeliveryStreamType"],
     attributes: &["Arn"],
     create: |job| Box::pin(create(job)),
     update: |job| Box::pin(update(job)),
@@ -61,27 +60,5 @@ async fn update(job: &Job<'_>) -> Result<Physical, Failure> {
         });
         job.call(SERVICE, "UpdateDestination", input).await?;
     }
-    tag(job).await?;
     Ok(job.before.cloned().unwrap_or_default())
-}
-
-/// Changes the tags of a stream to those of the template and the stack.
-async fn tag(job: &Job<'_>) -> Result<(), Failure> {
-    let wanted = job.tags();
-    let named = json!({ "DeliveryStreamName": job.id() });
-    let found = job.call(SERVICE, "ListTagsForDeliveryStream", named);
-    let found = found.await?;
-    let had = found.get("Tags").and_then(Value::as_array);
-    let had = had.into_iter().flatten();
-    let keys = had.filter_map(|tag| tag["Key"].as_str());
-    let old: Vec<&str> = keys.filter(|key| !wanted.contains_key(*key)).collect();
-    if !old.is_empty() {
-        let input = json!({ "DeliveryStreamName": job.id(), "TagKeys": old });
-        job.call(SERVICE, "UntagDeliveryStream", input).await?;
-    }
-    if !wanted.is_empty() {
-        let input = json!({ "DeliveryStreamName": job.id(), "Tags": job.tag_list() });
-        job.call(SERVICE, "TagDeliveryStream", input).await?;
-    }
-    Ok(())
 }

@@ -13,7 +13,6 @@ use crate::functions::text;
 
 pub(super) const TYPES: &[Type] = &[Type {
     name: "AWS::DynamoDB::GlobalTable",
-    replacing: &["TableName", "KeySchema", "LocalSecondaryIndexes"],
     attributes: &["Arn", "StreamArn"],
     create: |job| Box::pin(as_table(job)),
     update: |job| Box::pin(as_table(job)),
@@ -63,9 +62,19 @@ fn of_region(properties: &Map<String, Value>, region: &str) -> Result<Map<String
 
 async fn as_table(job: &Job<'_>) -> Result<Physical, Failure> {
     let mut changed = job.changed.clone();
-    if changed.remove("Replicas") {
-        let of_replicas = ["Tags", "TableClass", "DeletionProtectionEnabled"];
-        changed.extend(of_replicas.map(str::to_owned));
+    if changed.contains("Replicas") {
+        let of_replica = ["PointInTimeRecoverySpecification", "Tags"];
+        changed.extend(of_replica.map(str::to_owned));
+    }
+    if job
+        .property("Replicas")
+        .is_some_and(|all| all[0].get("ResourcePolicy").is_some())
+    {
+        return Err(Failure::new(
+            "InvalidRequest",
+            "Hearth does not support ResourcePolicy.",
+            400,
+        ));
     }
     let table_job = Job {
         properties: of_region(&job.properties, &job.cx.region)?,
@@ -81,5 +90,8 @@ async fn as_table(job: &Job<'_>) -> Result<Physical, Failure> {
     if let Some(begun) = table_job.take_begun() {
         job.note(&begun);
     }
-    made
+    // The tags are in the replica.
+    let physical = made?;
+    super::tags::reconcile(&table_job, &physical).await?;
+    Ok(physical)
 }

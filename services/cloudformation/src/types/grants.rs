@@ -10,12 +10,11 @@ use super::{Job, Type};
 use crate::documents::Physical;
 use crate::functions::text;
 
-/// Makes the type of an inline policy: name, noun of the identity, replacing properties.
+/// Makes the type of an inline policy: name, noun of the identity.
 macro_rules! inline_policy {
-    ($name:literal, $noun:literal, $replacing:expr) => {
+    ($name:literal, $noun:literal) => {
         Type {
             name: $name,
-            replacing: &$replacing,
             attributes: &[],
             create: |job| Box::pin(put(job, $noun)),
             update: |job| Box::pin(put(job, $noun)),
@@ -32,16 +31,11 @@ macro_rules! inline_policy {
 }
 
 pub(super) const TYPES: &[Type] = &[
-    inline_policy!(
-        "AWS::IAM::GroupPolicy",
-        "Group",
-        ["PolicyName", "GroupName"]
-    ),
-    inline_policy!("AWS::IAM::RolePolicy", "Role", ["PolicyName", "RoleName"]),
-    inline_policy!("AWS::IAM::UserPolicy", "User", ["PolicyName", "UserName"]),
+    inline_policy!("AWS::IAM::GroupPolicy", "Group"),
+    inline_policy!("AWS::IAM::RolePolicy", "Role"),
+    inline_policy!("AWS::IAM::UserPolicy", "User"),
     Type {
         name: "AWS::IAM::UserToGroupAddition",
-        replacing: &["GroupName"],
         attributes: &["Id"],
         create: |job| Box::pin(members(job)),
         update: |job| Box::pin(members(job)),
@@ -55,9 +49,7 @@ async fn put(job: &Job<'_>, noun: &str) -> Result<Physical, Failure> {
     let mut input = handle.clone();
     input["PolicyDocument"] = job.property("PolicyDocument").cloned().unwrap_or_default();
     job.call("iam", &format!("Put{noun}Policy"), input).await?;
-    let id = job
-        .before
-        .map_or_else(|| job.name("", 100), |before| before.id.clone());
+    let id = job.label(100);
     Ok(physical(id, Value::Null, handle))
 }
 
@@ -66,23 +58,29 @@ async fn members(job: &Job<'_>) -> Result<Physical, Failure> {
     let group = job.text("GroupName");
     let users = job.property("Users").and_then(Value::as_array);
     let users: BTreeSet<String> = users.into_iter().flatten().map(text).collect();
+    let (id, mut done) = (job.label(100), Vec::new());
     for user in &users {
         let input = json!({ "GroupName": group, "UserName": user });
         job.call("iam", "AddUserToGroup", input).await?;
+        done.push(user);
+        job.note_handle(&id, json!({ "GroupName": group, "Users": done }));
     }
     leave(job, &users).await?;
-    let id = job
-        .before
-        .map_or_else(|| job.name("", 100), |before| before.id.clone());
     let handle = json!({ "GroupName": group, "Users": users });
     Ok(physical(id.as_str(), json!({ "Id": id }), handle))
 }
 
+/// Removes the users that the resource had added, except those `kept` in its current group.
 async fn leave(job: &Job<'_>, kept: &BTreeSet<String>) -> Result<(), Failure> {
-    let had: BTreeSet<String> = serde_json::from_value(job.handle("Users")).unwrap_or_default();
-    for user in had.difference(kept) {
-        let input = json!({ "GroupName": job.handle("GroupName"), "UserName": user });
-        job.remove("iam", "RemoveUserFromGroup", input).await?;
+    for handle in job.before.into_iter().flat_map(Physical::handles) {
+        let group = handle.get("GroupName").map(text);
+        let users = handle.get("Users").and_then(Value::as_array);
+        for user in users.into_iter().flatten() {
+            if group != job.text("GroupName") || !kept.contains(&text(user)) {
+                let input = json!({ "GroupName": group, "UserName": user });
+                job.remove("iam", "RemoveUserFromGroup", input).await?;
+            }
+        }
     }
     Ok(())
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use hearth_kit::Failure;
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 
 use super::job::{member, physical};
 use super::{Job, Type};
@@ -18,7 +18,6 @@ const IDENTITIES: [(&str, &str); 3] = [("Role", "Roles"), ("User", "Users"), ("G
 pub(super) const TYPES: &[Type] = &[
     Type {
         name: "AWS::IAM::Role",
-        replacing: &["RoleName", "Path"],
         attributes: &["Arn", "RoleId"],
         create: |job| Box::pin(create(job, "Role")),
         update: |job| Box::pin(update(job, "Role")),
@@ -26,7 +25,6 @@ pub(super) const TYPES: &[Type] = &[
     },
     Type {
         name: "AWS::IAM::User",
-        replacing: &["UserName"],
         attributes: &["Arn"],
         create: |job| Box::pin(create(job, "User")),
         update: |job| Box::pin(update(job, "User")),
@@ -34,7 +32,6 @@ pub(super) const TYPES: &[Type] = &[
     },
     Type {
         name: "AWS::IAM::Group",
-        replacing: &["GroupName"],
         attributes: &["Arn"],
         create: |job| Box::pin(create(job, "Group")),
         update: |job| Box::pin(update(job, "Group")),
@@ -42,7 +39,6 @@ pub(super) const TYPES: &[Type] = &[
     },
     Type {
         name: "AWS::IAM::Policy",
-        replacing: &["PolicyName"],
         attributes: &["Id"],
         create: |job| Box::pin(put_policy(job)),
         update: |job| Box::pin(put_policy(job)),
@@ -50,7 +46,6 @@ pub(super) const TYPES: &[Type] = &[
     },
     Type {
         name: "AWS::IAM::ManagedPolicy",
-        replacing: &["ManagedPolicyName", "Description", "Path"],
         attributes: &[
             "PolicyArn",
             "PolicyId",
@@ -68,7 +63,6 @@ pub(super) const TYPES: &[Type] = &[
     },
     Type {
         name: "AWS::IAM::ServiceLinkedRole",
-        replacing: &["AWSServiceName", "CustomSuffix"],
         attributes: &["RoleName"],
         create: |job| Box::pin(linked_role(job)),
         update: |job| {
@@ -87,7 +81,6 @@ pub(super) const TYPES: &[Type] = &[
     },
     Type {
         name: "AWS::IAM::AccessKey",
-        replacing: &["UserName", "Serial"],
         attributes: &["SecretAccessKey"],
         create: |job| Box::pin(access_key(job)),
         update: |job| {
@@ -161,131 +154,103 @@ async fn update(job: &Job<'_>, noun: &str) -> Result<Physical, Failure> {
         job.call(SERVICE, "UpdateRole", input).await?;
     }
     if job.changed.contains("PermissionsBoundary") {
-        let (operation, input) = match job.property("PermissionsBoundary") {
-            Some(arn) => (
-                format!("Put{noun}PermissionsBoundary"),
-                json!({ "PermissionsBoundary": arn }),
+        let boundary = job.property("PermissionsBoundary");
+        let input = named(json!({ "PermissionsBoundary": boundary }));
+        match boundary {
+            Some(_) => drop(
+                job.call(SERVICE, &format!("Put{noun}PermissionsBoundary"), input)
+                    .await?,
             ),
-            None => (format!("Delete{noun}PermissionsBoundary"), json!({})),
-        };
-        job.call(SERVICE, &operation, named(input)).await?;
-    }
-    if job.changed.contains("Tags") && !job.tags().is_empty() {
-        let input = named(json!({ "Tags": job.tag_list() }));
-        job.call(SERVICE, &format!("Tag{noun}"), input).await?;
+            None => {
+                job.remove(SERVICE, &format!("Delete{noun}PermissionsBoundary"), input)
+                    .await?
+            }
+        }
     }
     grant(job, noun, job.id()).await?;
     Ok(job.before.cloned().unwrap_or_default())
 }
 
-/// Gives an identity the policies of the template, and takes others back.
+/// Gives an identity the policies and groups of the template, and removes those that the template
+/// no longer has. Those of other resources, such as `AWS::IAM::Policy`, stay.
 async fn grant(job: &Job<'_>, noun: &str, id: &str) -> Result<(), Failure> {
-    let items = |property: &str| match job.property(property) {
-        Some(Value::Array(items)) => items.clone(),
-        _ => Vec::new(),
-    };
     let name = name_of(noun);
-    let mut inline = BTreeSet::new();
-    for policy in items("Policies") {
-        let policy_name = policy.get("PolicyName").map(text).unwrap_or_default();
-        let input = json!({ &name: id, "PolicyName": policy_name, "PolicyDocument": policy.get("PolicyDocument") });
+    // The old ones go first, because their number is limited.
+    if job.before.is_some() {
+        strip(job, noun, |property, entry| {
+            let is_entry = |item: &Value| text(item.get("PolicyName").unwrap_or(item)) == entry;
+            job.owns(property, entry) && !job.items(property).iter().any(is_entry)
+        })
+        .await?;
+    }
+    for policy in job.items("Policies") {
+        let input = json!({ &name: id, "PolicyName": policy["PolicyName"], "PolicyDocument": policy["PolicyDocument"] });
         job.call(SERVICE, &format!("Put{noun}Policy"), input)
             .await?;
-        inline.insert(policy_name);
     }
-    let attached: BTreeSet<String> = items("ManagedPolicyArns").iter().map(text).collect();
-    for arn in &attached {
+    for arn in job.items("ManagedPolicyArns") {
         let input = json!({ &name: id, "PolicyArn": arn });
         job.call(SERVICE, &format!("Attach{noun}Policy"), input)
             .await?;
     }
-    for group in items("Groups") {
+    for group in job.items("Groups") {
         let input = json!({ "UserName": id, "GroupName": group });
         job.call(SERVICE, "AddUserToGroup", input).await?;
-    }
-    if job.before.is_some() {
-        strip(job, noun, id, (&inline, &attached)).await?;
     }
     Ok(())
 }
 
-/// Takes all policies from an identity, except those that are kept.
+/// Removes the policies and groups of an identity that `is_stale` selects by property and name.
 async fn strip(
     job: &Job<'_>,
     noun: &str,
-    id: &str,
-    (inline, attached): (&BTreeSet<String>, &BTreeSet<String>),
+    is_stale: impl Fn(&str, &str) -> bool,
 ) -> Result<(), Failure> {
-    let name = name_of(noun);
-    let identity = json!({ &name: id });
-    let list = |answer: Result<serde_json::Map<String, Value>, Failure>, member: &str| match answer
-    {
-        Ok(answer) => Ok(answer
-            .get(member)
-            .and_then(Value::as_array)
-            .cloned()
-            .unwrap_or_default()),
-        Err(failure) if failure.is_missing() => Ok(Vec::new()),
-        Err(failure) => Err(failure),
-    };
-    // Policies of the type AWS::IAM::Policy are resources of their own, also if they are inline.
-    let of_template = |name: &String| {
-        job.before.is_some_and(|before| {
-            let own = before.handle.get("Policies").and_then(Value::as_array);
-            own.is_none_or(|own| own.iter().any(|one| text(one) == *name))
-        })
-    };
-    let found = job
-        .call(SERVICE, &format!("List{noun}Policies"), identity.clone())
-        .await;
-    for policy in list(found, "PolicyNames")?.iter().map(text) {
-        if !inline.contains(&policy) && of_template(&policy) {
-            let input = json!({ &name: id, "PolicyName": policy });
-            job.remove(SERVICE, &format!("Delete{noun}Policy"), input)
-                .await?;
+    let identity = json!({ name_of(noun): job.id() });
+    // The property, the operations that list and remove, and the member that names an entry.
+    let lists = [
+        ("Policies", "List{}Policies", "Delete{}Policy", "PolicyName"),
+        (
+            "ManagedPolicyArns",
+            "ListAttached{}Policies",
+            "Detach{}Policy",
+            "PolicyArn",
+        ),
+        (
+            "Groups",
+            "ListGroupsFor{}",
+            "Remove{}FromGroup",
+            "GroupName",
+        ),
+    ];
+    for (property, list, remove, key) in lists {
+        if property == "Groups" && noun != "User" {
+            continue;
         }
-    }
-    let found = job
-        .call(SERVICE, &format!("ListAttached{noun}Policies"), identity)
-        .await;
-    for policy in list(found, "AttachedPolicies")? {
-        let arn = policy.get("PolicyArn").map(text).unwrap_or_default();
-        if !attached.contains(&arn) {
-            let input = json!({ &name: id, "PolicyArn": arn });
-            job.remove(SERVICE, &format!("Detach{noun}Policy"), input)
-                .await?;
+        let response = match job
+            .call(SERVICE, &list.replace("{}", noun), identity.clone())
+            .await
+        {
+            Err(failure) if failure.is_missing() => return Ok(()),
+            response => response?,
+        };
+        for item in response.values().filter_map(Value::as_array).flatten() {
+            let entry = text(item.get(key).unwrap_or(item));
+            if is_stale(property, &entry) {
+                let mut input = identity.clone();
+                input[key] = entry.into();
+                job.remove(SERVICE, &remove.replace("{}", noun), input)
+                    .await?;
+            }
         }
     }
     Ok(())
 }
 
 async fn delete(job: &Job<'_>, noun: &str) -> Result<(), Failure> {
-    let nothing = BTreeSet::new();
-    strip(job, noun, job.id(), (&nothing, &nothing)).await?;
-    if noun == "User" {
-        let found = job
-            .call(
-                SERVICE,
-                "ListGroupsForUser",
-                json!({ "UserName": job.id() }),
-            )
-            .await;
-        let found = found.map(|found| found.get("Groups").cloned().unwrap_or_default());
-        for group in found
-            .ok()
-            .and_then(|groups| groups.as_array().cloned())
-            .unwrap_or_default()
-        {
-            let input = json!({ "UserName": job.id(), "GroupName": group.get("GroupName") });
-            job.remove(SERVICE, "RemoveUserFromGroup", input).await?;
-        }
-    }
-    job.remove(
-        SERVICE,
-        &format!("Delete{noun}"),
-        json!({ name_of(noun): job.id() }),
-    )
-    .await
+    strip(job, noun, |_, _| true).await?;
+    let input = json!({ name_of(noun): job.id() });
+    job.remove(SERVICE, &format!("Delete{noun}"), input).await
 }
 
 /// Returns the identities that the properties name.
@@ -301,30 +266,39 @@ fn identities(job: &Job<'_>) -> BTreeSet<(String, String)> {
 
 async fn put_policy(job: &Job<'_>) -> Result<Physical, Failure> {
     let name = job.text("PolicyName").unwrap_or_default();
-    let identities = identities(job);
-    for (noun, id) in &identities {
-        let input = json!({ name_of(noun): id, "PolicyName": name, "PolicyDocument": job.property("PolicyDocument") });
+    let (id, identities) = (job.label(100), identities(job));
+    let mut done = Vec::new();
+    for identity @ (noun, holder) in &identities {
+        let input = json!({ name_of(noun): holder, "PolicyName": name, "PolicyDocument": job.property("PolicyDocument") });
         job.call(SERVICE, &format!("Put{noun}Policy"), input)
             .await?;
+        done.push(identity);
+        job.note_handle(&id, json!({ "PolicyName": name, "Identities": done }));
     }
-    if job.before.is_some() {
-        take_back(job, &identities).await?;
-    }
-    let id = job
-        .before
-        .map_or_else(|| job.name("", 100), |before| before.id.clone());
+    take_back(job, &identities).await?;
     let handle = json!({ "PolicyName": name, "Identities": identities });
     Ok(physical(id.as_str(), json!({ "Id": id }), handle))
 }
 
-/// Deletes an inline policy from the identities that had it, except from some.
+/// Returns the identities that a handle names.
+fn holders(handle: &Map<String, Value>) -> Vec<(String, String)> {
+    let all = handle.get("Identities").and_then(Value::as_array);
+    let pair = |one: &Value| (text(&one[0]), text(&one[1]));
+    all.into_iter().flatten().map(pair).collect()
+}
+
+/// Deletes the inline policies that the resource had, except those with its current name on the
+/// identities `kept`.
 async fn take_back(job: &Job<'_>, kept: &BTreeSet<(String, String)>) -> Result<(), Failure> {
-    let had: BTreeSet<(String, String)> =
-        serde_json::from_value(job.handle("Identities")).unwrap_or_default();
-    for (noun, id) in had.difference(kept) {
-        let input = json!({ name_of(noun): id, "PolicyName": job.handle("PolicyName") });
-        job.remove(SERVICE, &format!("Delete{noun}Policy"), input)
-            .await?;
+    for handle in job.before.into_iter().flat_map(Physical::handles) {
+        let name = handle.get("PolicyName").map(text);
+        for identity @ (noun, id) in &holders(handle) {
+            if name != job.text("PolicyName") || !kept.contains(identity) {
+                let input = json!({ name_of(noun): id, "PolicyName": name });
+                job.remove(SERVICE, &format!("Delete{noun}Policy"), input)
+                    .await?;
+            }
+        }
     }
     Ok(())
 }
@@ -357,6 +331,7 @@ async fn attach(
     arn: &str,
     identities: &BTreeSet<(String, String)>,
 ) -> Result<(), Failure> {
+    job.note_handle(arn, json!({ "Identities": identities }));
     for (noun, id) in identities {
         let input = json!({ name_of(noun): id, "PolicyArn": arn });
         job.call(SERVICE, &format!("Attach{noun}Policy"), input)
@@ -366,8 +341,8 @@ async fn attach(
 }
 
 async fn detach(job: &Job<'_>, kept: &BTreeSet<(String, String)>) -> Result<(), Failure> {
-    let had: BTreeSet<(String, String)> =
-        serde_json::from_value(job.handle("Identities")).unwrap_or_default();
+    let handles = job.before.into_iter().flat_map(Physical::handles);
+    let had: BTreeSet<(String, String)> = handles.flat_map(holders).collect();
     for (noun, id) in had.difference(kept) {
         let input = json!({ name_of(noun): id, "PolicyArn": job.id() });
         job.remove(SERVICE, &format!("Detach{noun}Policy"), input)

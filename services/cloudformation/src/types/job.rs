@@ -1,12 +1,13 @@
 //! One change of a resource: the facts for it, and the calls to its service.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use hearth_kit::{Context, Failure};
 use serde_json::{Map, Value, json};
 
 use super::convert;
+use super::reading::member_of;
 use crate::documents::Physical;
 use crate::functions::text;
 use crate::names;
@@ -19,6 +20,10 @@ pub(crate) struct StackFacts {
     /// The tags of the stack, which its resources get too.
     pub(crate) tags: BTreeMap<String, String>,
     pub(crate) notification_arns: Vec<String>,
+    pub(crate) operation_id: String,
+    pub(crate) is_rollback: bool,
+    /// The lock of steps that read, modify and write a document that several resources share.
+    pub(crate) lock: Arc<futures::lock::Mutex<()>>,
 }
 
 /// A change of a resource.
@@ -33,7 +38,8 @@ pub(crate) struct Job<'a> {
     pub(crate) token: &'a str,
     /// The properties with references to secrets, as documents may have them.
     pub(crate) given: Map<String, Value>,
-    /// The properties with the secrets themselves.
+    /// The desired state: the properties with the secrets themselves, and the defaults of the
+    /// removed ones.
     pub(crate) properties: Map<String, Value>,
     /// The names of the properties that changed.
     pub(crate) changed: BTreeSet<String>,
@@ -72,6 +78,18 @@ impl Job<'_> {
         self.properties.get(name).filter(|value| !value.is_null())
     }
 
+    /// Returns the items of a property that is a list.
+    pub(crate) fn items(&self, name: &str) -> &[Value] {
+        let items = self.property(name).and_then(Value::as_array);
+        items.map_or(&[], Vec::as_slice)
+    }
+
+    /// Returns the physical id of a resource that has none in its service.
+    pub(crate) fn label(&self, max: usize) -> String {
+        self.before
+            .map_or_else(|| self.name("", max), |before| before.id.clone())
+    }
+
     /// Returns the name of the resource: the given one, or one that is made of the stack's.
     pub(crate) fn name(&self, property: &str, max: usize) -> String {
         let made = || names::physical(&self.stack.name, self.logical_id, self.token, max);
@@ -80,7 +98,13 @@ impl Job<'_> {
 
     /// Whether a resource with this name is the stack's own one, which an earlier attempt made.
     pub(crate) fn is_own(&self, property: &str) -> bool {
-        self.may_exist || self.text(property).is_none()
+        let begun = self.begun.lock().unwrap_or_else(PoisonError::into_inner);
+        self.may_exist || begun.is_some() || self.text(property).is_none()
+    }
+
+    /// Returns the physical resource, for updates that need no call of their own.
+    pub(crate) fn unchanged(&self) -> std::future::Ready<Result<Physical, Failure>> {
+        std::future::ready(Ok(self.before.cloned().unwrap_or_default()))
     }
 
     /// Returns the physical id.
@@ -92,6 +116,37 @@ impl Job<'_> {
     pub(crate) fn handle(&self, name: &str) -> Value {
         let handle = self.before.and_then(|before| before.handle.get(name));
         handle.cloned().unwrap_or_default()
+    }
+
+    /// Returns the items of a list in the handle, and in those of the updates that have failed since.
+    pub(crate) fn handle_items(&self, name: &str) -> Vec<Value> {
+        let handles = self.before.into_iter().flat_map(Physical::handles);
+        let lists = handles.filter_map(|handle| handle.get(name)?.as_array());
+        lists.flatten().cloned().collect()
+    }
+
+    /// Records the handle that the resource is about to get, so that a rollback can undo the calls.
+    pub(crate) fn note_handle(&self, id: &str, handle: Value) {
+        self.note(&physical(id, Value::Null, handle));
+    }
+
+    /// Whether the template no longer has a property, and the type has no default for it.
+    pub(crate) fn is_removed(&self, property: &str) -> bool {
+        self.changed.contains(property) && self.property(property).is_none()
+    }
+
+    /// Whether a property must be set: it has changed, or a new resource has it.
+    pub(crate) fn is_due(&self, property: &str) -> bool {
+        self.changed.contains(property)
+            || self.before.is_none() && self.property(property).is_some()
+    }
+
+    /// Whether an update may remove an entry of a list that others add to as well.
+    pub(crate) fn owns(&self, property: &str, entry: &str) -> bool {
+        let entries = self.before.and_then(|before| before.entries.as_ref());
+        let has = |names: &BTreeSet<String>| names.contains(entry);
+        self.changed.contains(property)
+            && entries.is_none_or(|entries| entries.get(property).is_some_and(has))
     }
 
     /// Returns the tags of the resource and of the stack.
@@ -159,6 +214,33 @@ impl Job<'_> {
         call(self.cx, service, operation, input).await
     }
 
+    /// Calls an operation that keeps the members which it does not get. Each removed property that is
+    /// a member of the operation is sent with its empty value.
+    ///
+    /// # Errors
+    /// Those of the operation, or a removed property has neither a default nor an empty value.
+    pub(crate) async fn update(
+        &self,
+        service: &str,
+        operation: &str,
+        mut input: Map<String, Value>,
+    ) -> Result<Map<String, Value>, Failure> {
+        let known = self.cx.platform.operation(service, operation);
+        let shape = known.and_then(|operation| operation.input);
+        for name in self.changed.iter().filter(|name| self.is_removed(name)) {
+            let member = shape.and_then(|shape| member_of(shape, name));
+            let is_missing = input.get(name).is_none_or(Value::is_null) && name != "Tags";
+            if let Some(member) = member.filter(|_| is_missing) {
+                let empty = convert::empty(member).ok_or_else(|| {
+                    let text = format!("{name} cannot be removed from an existing resource.");
+                    Failure::new("InvalidRequest", text, 400)
+                })?;
+                input.insert(name.clone(), empty);
+            }
+        }
+        self.call(service, operation, input.into()).await
+    }
+
     /// Calls an operation that deletes something. Nothing to delete is no failure.
     ///
     /// # Errors
@@ -183,13 +265,17 @@ pub(super) async fn call(
     operation: &str,
     input: Value,
 ) -> Result<Map<String, Value>, Failure> {
+    let input = shaped(cx, service, operation, input);
+    cx.call(service, operation, input).await
+}
+
+/// Converts an input in the form of a template to that of an operation.
+pub(super) fn shaped(cx: &Context, service: &str, operation: &str, input: Value) -> Value {
     let known = cx.platform.operation(service, operation);
-    let shape = known.and_then(|operation| operation.input);
-    let input = match shape {
+    match known.and_then(|operation| operation.input) {
         Some(shape) => convert::to_shape(input, shape),
         None => input,
-    };
-    cx.call(service, operation, input).await
+    }
 }
 
 /// Returns a member of an answer as text. Its name may have a small first letter.
@@ -213,6 +299,6 @@ pub(crate) fn physical(id: impl Into<String>, attributes: Value, handle: Value) 
         id: id.into(),
         attributes: members(attributes),
         handle: members(handle),
-        digests: BTreeMap::new(),
+        ..Physical::default()
     }
 }

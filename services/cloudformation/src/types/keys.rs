@@ -14,7 +14,6 @@ const SERVICE: &str = "kms";
 pub(super) const TYPES: &[Type] = &[
     Type {
         name: "AWS::KMS::Key",
-        replacing: &[],
         attributes: &["Arn", "KeyId"],
         create: |job| Box::pin(create_key(job)),
         update: |job| Box::pin(update_key(job)),
@@ -22,7 +21,6 @@ pub(super) const TYPES: &[Type] = &[
     },
     Type {
         name: "AWS::KMS::Alias",
-        replacing: &["AliasName"],
         attributes: &[],
         create: |job| Box::pin(create_alias(job)),
         update: |job| {
@@ -105,15 +103,8 @@ async fn set_states(job: &Job<'_>, id: &str) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Changes a key. "If you change the value of the `KeySpec`, `KeyUsage`, `Origin`, or `MultiRegion`
-/// properties of an existing KMS key, the update request fails". So no key is replaced, with which
-/// data would be lost.
+/// Changes a key. No change replaces it, because data would be lost with it.
 async fn update_key(job: &Job<'_>) -> Result<Physical, Failure> {
-    let lasting = ["KeySpec", "KeyUsage", "MultiRegion", "Origin"];
-    if let Some(name) = lasting.iter().find(|name| job.changed.contains(**name)) {
-        let text = format!("The property {name} of a KMS key cannot be changed.");
-        return Err(Failure::new("InvalidRequest", text, 400));
-    }
     let id = job.id();
     if job.changed.contains("Description") {
         let description = job.text("Description").unwrap_or_default();
@@ -130,19 +121,6 @@ async fn update_key(job: &Job<'_>) -> Result<Physical, Failure> {
     let states = ["Enabled", "EnableKeyRotation", "RotationPeriodInDays"];
     if states.iter().any(|name| job.changed.contains(*name)) {
         set_states(job, id).await?;
-    }
-    let listed = call(job.cx, SERVICE, "ListResourceTags", json!({ "KeyId": id })).await?;
-    let listed = listed.get("Tags").and_then(Value::as_array);
-    let keys = listed.into_iter().flatten().map(|tag| text(&tag["TagKey"]));
-    let wanted = job.tags();
-    let old: Vec<String> = keys.filter(|key| !wanted.contains_key(key)).collect();
-    if !old.is_empty() {
-        let input = json!({ "KeyId": id, "TagKeys": old });
-        job.call(SERVICE, "UntagResource", input).await?;
-    }
-    if !wanted.is_empty() {
-        let input = json!({ "KeyId": id, "Tags": tags(job) });
-        job.call(SERVICE, "TagResource", input).await?;
     }
     Ok(job.before.cloned().unwrap_or_default())
 }

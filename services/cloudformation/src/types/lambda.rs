@@ -34,12 +34,6 @@ const APART: [&str; 6] = [
 pub(super) const TYPES: &[Type] = &[
     Type {
         name: "AWS::Lambda::Function",
-        replacing: &[
-            "FunctionName",
-            "PackageType",
-            "TenancyConfig",
-            "DurableConfig",
-        ],
         attributes: &[
             "Arn",
             "SnapStartResponse",
@@ -61,10 +55,9 @@ pub(super) const TYPES: &[Type] = &[
     },
     Type {
         name: "AWS::Lambda::Version",
-        replacing: &["*"],
         attributes: &["Version", "FunctionArn"],
         create: |job| Box::pin(publish_version(job)),
-        update: |job| Box::pin(publish_version(job)),
+        update: |job| Box::pin(job.unchanged()),
         delete: |job| {
             Box::pin(async move {
                 let input = json!({ "FunctionName": job.handle("FunctionName"), "Qualifier": job.handle("Qualifier") });
@@ -74,7 +67,6 @@ pub(super) const TYPES: &[Type] = &[
     },
     Type {
         name: "AWS::Lambda::Alias",
-        replacing: &["FunctionName", "Name"],
         attributes: &["AliasArn"],
         create: |job| Box::pin(alias(job, "CreateAlias")),
         update: |job| Box::pin(alias(job, "UpdateAlias")),
@@ -87,10 +79,9 @@ pub(super) const TYPES: &[Type] = &[
     },
     Type {
         name: "AWS::Lambda::Permission",
-        replacing: &["*"],
         attributes: &["Id"],
         create: |job| Box::pin(add_permission(job)),
-        update: |job| Box::pin(add_permission(job)),
+        update: |job| Box::pin(job.unchanged()),
         delete: |job| {
             Box::pin(async move {
                 let input =
@@ -101,7 +92,6 @@ pub(super) const TYPES: &[Type] = &[
     },
     Type {
         name: "AWS::Lambda::Url",
-        replacing: &["TargetFunctionArn", "Qualifier"],
         attributes: &["FunctionArn", "FunctionUrl"],
         create: |job| Box::pin(url(job, "CreateFunctionUrlConfig")),
         update: |job| Box::pin(url(job, "UpdateFunctionUrlConfig")),
@@ -109,7 +99,6 @@ pub(super) const TYPES: &[Type] = &[
     },
     Type {
         name: "AWS::Lambda::EventInvokeConfig",
-        replacing: &["FunctionName", "Qualifier"],
         attributes: &[],
         create: |job| Box::pin(event_invoke_config(job)),
         update: |job| Box::pin(event_invoke_config(job)),
@@ -125,7 +114,6 @@ pub(super) const TYPES: &[Type] = &[
             answer: "CodeSigningConfig.CodeSigningConfigArn",
             path: &[]
         },
-        [],
         ["CodeSigningConfigArn", "CodeSigningConfigId"]
     ),
 ];
@@ -213,14 +201,41 @@ async fn create_function(job: &Job<'_>) -> Result<Physical, Failure> {
     }
     job.note(&physical(name.as_str(), Value::Null, Value::Null));
     let arn = settled(job, &name).await?;
-    settings(job, &name, true).await?;
+    settings(job, &name).await?;
     Ok(physical(name, json!({ "Arn": arn }), Value::Null))
 }
 
 async fn update_function(job: &Job<'_>) -> Result<Physical, Failure> {
     let name = job.id();
+    if job.changed.contains("CodeSigningConfigArn") {
+        let config = job.property("CodeSigningConfigArn");
+        let input = json!({ "FunctionName": name, "CodeSigningConfigArn": config });
+        match config {
+            Some(_) => drop(
+                job.call(SERVICE, "PutFunctionCodeSigningConfig", input)
+                    .await?,
+            ),
+            None => {
+                job.remove(SERVICE, "DeleteFunctionCodeSigningConfig", input)
+                    .await?
+            }
+        }
+    }
     let is_of_code = |name: &String| name == "Code" || name == "Architectures";
-    if job.changed.iter().any(is_of_code) {
+    let is_of_configuration = |name: &String| !is_of_code(name) && !APART.contains(&name.as_str());
+    // The configuration is first, as on AWS: new code may need new variables and layers.
+    if job.changed.iter().any(is_of_configuration) {
+        let mut input = configuration(job);
+        input.insert("FunctionName".to_owned(), name.into());
+        job.update(SERVICE, "UpdateFunctionConfiguration", input)
+            .await?;
+        settled(job, name).await?;
+    }
+    // The names of the files of inline code depend on the runtime.
+    let is_inline = job
+        .property("Code")
+        .is_some_and(|code| code.get("ZipFile").is_some());
+    if job.changed.iter().any(is_of_code) || is_inline && job.changed.contains("Runtime") {
         let mut input = code(job)?;
         if let Value::Object(members) = &mut input {
             members.insert("FunctionName".to_owned(), name.into());
@@ -230,34 +245,8 @@ async fn update_function(job: &Job<'_>) -> Result<Physical, Failure> {
         job.call(SERVICE, "UpdateFunctionCode", input).await?;
         settled(job, name).await?;
     }
-    if job
-        .changed
-        .iter()
-        .any(|name| !is_of_code(name) && !APART.contains(&name.as_str()))
-    {
-        let mut input = configuration(job);
-        input.insert("FunctionName".to_owned(), name.into());
-        // A property that the template lost goes back to its default.
-        for (member, default) in [
-            ("Description", json!("")),
-            ("Environment", json!({ "Variables": {} })),
-            ("Layers", json!([])),
-            ("MemorySize", json!(128)),
-            ("Timeout", json!(3)),
-            ("EphemeralStorage", json!({ "Size": 512 })),
-            ("DeadLetterConfig", json!({ "TargetArn": "" })),
-            ("TracingConfig", json!({ "Mode": "PassThrough" })),
-        ] {
-            if job.changed.contains(member) {
-                input.entry(member).or_insert(default);
-            }
-        }
-        job.call(SERVICE, "UpdateFunctionConfiguration", Value::Object(input))
-            .await?;
-        settled(job, name).await?;
-    }
-    settings(job, name, false).await?;
-    Ok(job.before.cloned().unwrap_or_default())
+    settings(job, name).await?;
+    job.unchanged().await
 }
 
 /// Waits until a function is ready, and returns its ARN.
@@ -288,69 +277,25 @@ async fn settled(job: &Job<'_>, name: &str) -> Result<String, Failure> {
 }
 
 /// Sets the properties that have operations of their own.
-async fn settings(job: &Job<'_>, name: &str, is_new: bool) -> Result<(), Failure> {
-    let is_set = |property: &str| match is_new {
-        true => job.property(property).is_some(),
-        false => job.changed.contains(property),
-    };
-    if is_set("ReservedConcurrentExecutions") {
-        let (operation, mut input) = match job.property("ReservedConcurrentExecutions") {
-            Some(count) => (
-                "PutFunctionConcurrency",
-                json!({ "ReservedConcurrentExecutions": count }),
-            ),
-            None => ("DeleteFunctionConcurrency", json!({})),
-        };
-        input["FunctionName"] = name.into();
+async fn settings(job: &Job<'_>, name: &str) -> Result<(), Failure> {
+    if job.is_due("ReservedConcurrentExecutions") {
+        let count = job.property("ReservedConcurrentExecutions");
+        let operation = count.map_or("DeleteFunctionConcurrency", |_| "PutFunctionConcurrency");
+        let input = json!({ "FunctionName": name, "ReservedConcurrentExecutions": count });
         job.call(SERVICE, operation, input).await?;
     }
-    if is_set("RecursiveLoop") {
-        let value = job
-            .text("RecursiveLoop")
-            .unwrap_or_else(|| "Terminate".to_owned());
-        let input = json!({ "FunctionName": name, "RecursiveLoop": value });
+    if job.is_due("RecursiveLoop") {
+        let input = json!({ "FunctionName": name, "RecursiveLoop": job.property("RecursiveLoop") });
         job.call(SERVICE, "PutFunctionRecursionConfig", input)
             .await?;
     }
-    if is_set("RuntimeManagementConfig") {
-        let mut input = job.property("RuntimeManagementConfig").cloned();
-        let input = input.get_or_insert_with(|| json!({ "UpdateRuntimeOn": "Auto" }));
-        input["FunctionName"] = name.into();
-        job.call(SERVICE, "PutRuntimeManagementConfig", input.clone())
-            .await?;
-    }
-    if !is_new && job.changed.contains("Tags") {
-        let arn = job
-            .before
-            .and_then(|before| before.attributes.get("Arn"))
-            .map(text);
-        let arn = arn.unwrap_or_default();
-        let tags = job.tags();
-        let found = job
-            .call(SERVICE, "ListTags", json!({ "Resource": arn }))
-            .await?;
-        let found = found.get("Tags").and_then(Value::as_object);
-        let removed = found
-            .into_iter()
-            .flat_map(Map::keys)
-            .filter(|key| !tags.contains_key(*key));
-        let removed: Vec<&String> = removed.collect();
-        if !removed.is_empty() {
-            job.call(
-                SERVICE,
-                "UntagResource",
-                json!({ "Resource": arn, "TagKeys": removed }),
-            )
-            .await?;
+    if job.is_due("RuntimeManagementConfig") {
+        let mut input = json!({ "FunctionName": name });
+        for member in ["UpdateRuntimeOn", "RuntimeVersionArn"] {
+            input[member] = job.properties["RuntimeManagementConfig"][member].clone();
         }
-        if !tags.is_empty() {
-            job.call(
-                SERVICE,
-                "TagResource",
-                json!({ "Resource": arn, "Tags": tags }),
-            )
+        job.call(SERVICE, "PutRuntimeManagementConfig", input)
             .await?;
-        }
     }
     Ok(())
 }
@@ -360,28 +305,28 @@ async fn publish_version(job: &Job<'_>) -> Result<Physical, Failure> {
     let found = job.call(SERVICE, "PublishVersion", input).await?;
     let (arn, version) = (member(&found, "FunctionArn"), member(&found, "Version"));
     let name = member(&found, "FunctionName");
-    if let Some(config) = job.property("ProvisionedConcurrencyConfig") {
-        provision(job, (&name, &version), config).await?;
-    }
     let attributes = json!({ "Version": version, "FunctionArn": arn });
-    Ok(physical(
-        arn,
-        attributes,
-        json!({ "FunctionName": name, "Qualifier": version }),
-    ))
+    let handle = json!({ "FunctionName": name, "Qualifier": version });
+    let published = physical(arn, attributes, handle);
+    job.note(&published);
+    provision(job, &name, &version).await?;
+    Ok(published)
 }
 
-async fn provision(
-    job: &Job<'_>,
-    (name, qualifier): (&str, &str),
-    config: &Value,
-) -> Result<(), Failure> {
-    let mut input = config.clone();
-    input["FunctionName"] = name.into();
-    input["Qualifier"] = qualifier.into();
-    job.call(SERVICE, "PutProvisionedConcurrencyConfig", input)
+/// Sets or deletes the provisioned concurrency of a version or an alias.
+async fn provision(job: &Job<'_>, name: &str, qualifier: &str) -> Result<(), Failure> {
+    if !job.is_due("ProvisionedConcurrencyConfig") {
+        return Ok(());
+    }
+    let mut input = json!({ "FunctionName": name, "Qualifier": qualifier });
+    let Some(config) = job.property("ProvisionedConcurrencyConfig") else {
+        return job
+            .remove(SERVICE, "DeleteProvisionedConcurrencyConfig", input)
+            .await;
+    };
+    input["ProvisionedConcurrentExecutions"] = config["ProvisionedConcurrentExecutions"].clone();
+    job.call(SERVICE, "PutProvisionedConcurrencyConfig", input.clone())
         .await?;
-    let input = json!({ "FunctionName": name, "Qualifier": qualifier });
     for _ in 0..LOOKS_MAX {
         let found = job
             .call(SERVICE, "GetProvisionedConcurrencyConfig", input.clone())
@@ -423,17 +368,14 @@ async fn alias(job: &Job<'_>, operation: &str) -> Result<Physical, Failure> {
         let config = json!({ "AdditionalVersionWeights": weights });
         input.insert("RoutingConfig".to_owned(), config);
     }
-    let found = job.call(SERVICE, operation, Value::Object(input)).await?;
-    let (function, name) = (
-        job.text("FunctionName").unwrap_or_default(),
-        member(&found, "Name"),
-    );
-    if let Some(config) = job.property("ProvisionedConcurrencyConfig") {
-        provision(job, (&function, &name), config).await?;
-    }
-    let arn = member(&found, "AliasArn");
+    let found = job.update(SERVICE, operation, input).await?;
+    let function = job.text("FunctionName").unwrap_or_default();
+    let (name, arn) = (member(&found, "Name"), member(&found, "AliasArn"));
     let handle = json!({ "FunctionName": function, "Name": name });
-    Ok(physical(arn.as_str(), json!({ "AliasArn": arn }), handle))
+    let alias = physical(arn.as_str(), json!({ "AliasArn": arn }), handle);
+    job.note(&alias);
+    provision(job, &function, &name).await?;
+    Ok(alias)
 }
 
 async fn add_permission(job: &Job<'_>) -> Result<Physical, Failure> {
@@ -466,7 +408,7 @@ async fn url(job: &Job<'_>, operation: &str) -> Result<Physical, Failure> {
     let mut input = job.properties.clone();
     let function = job.text("TargetFunctionArn").unwrap_or_default();
     input.insert("FunctionName".to_owned(), function.as_str().into());
-    let found = job.call(SERVICE, operation, Value::Object(input)).await?;
+    let found = job.update(SERVICE, operation, input).await?;
     let arn = member(&found, "FunctionArn");
     let attributes = json!({ "FunctionArn": arn, "FunctionUrl": member(&found, "FunctionUrl") });
     let handle = json!({ "FunctionName": function, "Qualifier": job.property("Qualifier") });

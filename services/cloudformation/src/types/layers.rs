@@ -12,18 +12,16 @@ const SERVICE: &str = "lambda";
 pub(super) const TYPES: &[Type] = &[
     Type {
         name: "AWS::Lambda::LayerVersion",
-        replacing: &["*"],
         attributes: &["LayerVersionArn"],
         create: |job| Box::pin(publish_layer(job)),
-        update: |job| Box::pin(publish_layer(job)),
+        update: |job| Box::pin(job.unchanged()),
         delete: |job| Box::pin(layer_version(job, "DeleteLayerVersion")),
     },
     Type {
         name: "AWS::Lambda::LayerVersionPermission",
-        replacing: &["*"],
         attributes: &["Id"],
         create: |job| Box::pin(layer_permission(job)),
-        update: |job| Box::pin(layer_permission(job)),
+        update: |job| Box::pin(job.unchanged()),
         delete: |job| Box::pin(layer_version(job, "RemoveLayerVersionPermission")),
     },
 ];

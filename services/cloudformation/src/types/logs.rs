@@ -14,7 +14,6 @@ const NAME_MAX: usize = 512;
 pub(super) const TYPES: &[Type] = &[
     Type {
         name: "AWS::Logs::LogStream",
-        replacing: &["*"],
         attributes: &[],
         create: |job| Box::pin(stream(job)),
         update: |job| Box::pin(stream(job)),
@@ -22,7 +21,6 @@ pub(super) const TYPES: &[Type] = &[
     },
     Type {
         name: "AWS::Logs::MetricFilter",
-        replacing: &["FilterName", "LogGroupName"],
         attributes: &[],
         create: |job| Box::pin(filter(job, "PutMetricFilter")),
         update: |job| Box::pin(filter(job, "PutMetricFilter")),
@@ -30,7 +28,6 @@ pub(super) const TYPES: &[Type] = &[
     },
     Type {
         name: "AWS::Logs::SubscriptionFilter",
-        replacing: &["FilterName", "LogGroupName"],
         attributes: &[],
         create: |job| Box::pin(filter(job, "PutSubscriptionFilter")),
         update: |job| Box::pin(filter(job, "PutSubscriptionFilter")),
@@ -38,7 +35,6 @@ pub(super) const TYPES: &[Type] = &[
     },
     Type {
         name: "AWS::Logs::QueryDefinition",
-        replacing: &[],
         attributes: &["QueryDefinitionId"],
         create: |job| Box::pin(query(job)),
         update: |job| Box::pin(query(job)),
@@ -51,7 +47,6 @@ pub(super) const TYPES: &[Type] = &[
     },
     Type {
         name: "AWS::Logs::Destination",
-        replacing: &["DestinationName"],
         attributes: &["Arn"],
         create: |job| Box::pin(destination(job)),
         update: |job| Box::pin(destination(job)),

@@ -3,6 +3,8 @@
 
 use std::time::Duration;
 
+use hearth_core::Arn;
+use hearth_kit::Failure;
 use serde_json::json;
 
 use super::job::member;
@@ -24,17 +26,35 @@ const LOOKS_MAX: u32 = 200;
 
 pub(super) const TYPE: Type = Type {
     name: "AWS::Lambda::EventSourceMapping",
-    replacing: &[
-        "EventSourceArn",
-        "StartingPosition",
-        "StartingPositionTimestamp",
-        "SelfManagedEventSource",
-    ],
     attributes: &["Id", "EventSourceMappingArn"],
-    create: |job| Box::pin(async { Ok(settled(job, ROW.create(job).await?).await) }),
-    update: |job| Box::pin(async { Ok(settled(job, ROW.update(job).await?).await) }),
+    create: |job| Box::pin(create(job)),
+    update: |job| Box::pin(update(job)),
     delete: |job| Box::pin(ROW.delete(job)),
 };
+
+async fn create(job: &Job<'_>) -> Result<Physical, Failure> {
+    let mut mapping = ROW.create(job).await?;
+    let id = mapping.id.as_str().into();
+    mapping.attributes.insert("Id".to_owned(), id);
+    Ok(settled(job, mapping).await)
+}
+
+async fn update(job: &Job<'_>) -> Result<Physical, Failure> {
+    let mapping = settled(job, job.unchanged().await?).await;
+    let mut input = job.properties.clone();
+    input.insert(ROW.id.to_owned(), job.id().into());
+    if job.is_removed("BatchSize") {
+        let source = job.text("EventSourceArn").unwrap_or_default();
+        let is_queue = Arn::parts(&source).service == "sqs";
+        input.insert(
+            "BatchSize".to_owned(),
+            if is_queue { 10 } else { 100 }.into(),
+        );
+    }
+    job.update(ROW.service, "UpdateEventSourceMapping", input)
+        .await?;
+    Ok(settled(job, mapping).await)
+}
 
 /// Waits for the end of a step. The mapping exists, so the stack keeps it even if no look succeeds.
 async fn settled(job: &Job<'_>, mapping: Physical) -> Physical {

@@ -29,12 +29,15 @@ mod queues;
 pub(crate) mod reading;
 mod readings;
 mod rows;
+pub(crate) mod rules;
 mod scheduler;
 pub(crate) mod schema;
 mod sns;
 mod stages;
 mod storage;
+mod streams;
 mod tables;
+pub(crate) mod tags;
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
@@ -54,13 +57,11 @@ pub(crate) type Doing<'a, T> = Pin<Box<dyn Future<Output = Result<T, Failure>> +
 #[derive(Clone, Copy)]
 pub(crate) struct Type {
     pub(crate) name: &'static str,
-    /// The properties whose change needs a new physical resource. `*`: all.
-    pub(crate) replacing: &'static [&'static str],
     /// The attributes for `Fn::GetAtt`. `*`: any.
     pub(crate) attributes: &'static [&'static str],
     pub(crate) create: for<'a> fn(&'a Job<'a>) -> Doing<'a, Physical>,
-    /// Changes a resource in place. The job has the physical resource and the names of the changed
-    /// properties.
+    /// Reconciles a resource with the desired state of the job. The changed properties may be in
+    /// any state, because a rollback also follows an update that failed halfway.
     pub(crate) update: for<'a> fn(&'a Job<'a>) -> Doing<'a, Physical>,
     /// Deletes the physical resource of the job. A missing one is no failure.
     pub(crate) delete: for<'a> fn(&'a Job<'a>) -> Doing<'a, ()>,
@@ -73,18 +74,11 @@ impl std::fmt::Debug for Type {
 }
 
 impl Type {
-    /// Whether a change of a property needs a new physical resource.
-    pub(crate) fn is_replaced_by(&self, property: &str) -> bool {
-        self.replacing.contains(&"*") || self.replacing.contains(&property)
-    }
-
     /// Whether the type has an attribute. All properties are attributes too.
     pub(crate) fn has(&self, attribute: &str) -> bool {
-        let is_property =
-            |schema: &schema::Schema| schema::Schema::lists(&schema.properties, attribute);
         self.attributes.contains(&"*")
             || self.attributes.contains(&attribute)
-            || schema::Schema::of(self.name).is_some_and(is_property)
+            || self.schema().properties.contains_key(attribute)
     }
 }
 
@@ -119,6 +113,7 @@ impl Types {
                 scheduler::TYPES,
                 sns::TYPES,
                 storage::TYPES,
+                streams::TYPES,
                 tables::TYPES,
             ];
             let all = all.into_iter().flatten();
@@ -130,7 +125,7 @@ impl Types {
     /// Returns a type. All names that begin with `Custom::` are custom resources.
     pub(crate) fn get(&self, name: &str) -> Option<&Type> {
         let name = match name.starts_with("Custom::") {
-            true => "AWS::CloudFormation::CustomResource",
+            true => custom::NAME,
             false => name,
         };
         self.0.get(name)

@@ -15,7 +15,6 @@ const SERVICE: &str = "pipes";
 
 pub(super) const TYPES: &[Type] = &[Type {
     name: "AWS::Pipes::Pipe",
-    replacing: &["Name", "Source"],
     attributes: &[
         "Arn",
         "CreationTime",
@@ -47,15 +46,14 @@ async fn pipe(job: &Job<'_>, operation: &str) -> Result<Physical, Failure> {
     input["Tags"] = job.tag_map();
     match job.call(SERVICE, operation, input).await {
         // A gateway that died had made it.
-        Err(failure) if failure.code == "ConflictException" && job.is_own("Name") => {}
+        Err(failure)
+            if failure.code == "ConflictException"
+                && job.before.is_none()
+                && job.is_own("Name") => {}
         answer => drop(answer?),
     }
     let found = job.call(SERVICE, "DescribePipe", json!({ "Name": name }));
     let found = found.await?;
-    let arn = member(&found, "Arn");
-    if operation == "UpdatePipe" {
-        tag(job, &arn, found.get("Tags")).await?;
-    }
     let mut attributes = json!({});
     for attribute in TYPES[0].attributes {
         attributes[attribute] = member(&found, attribute).into();
@@ -91,23 +89,6 @@ fn whole(properties: &Map<String, Value>, changed: &BTreeSet<String>) -> Value {
         }
     }
     all
-}
-
-/// Changes the tags of a pipe to those of the template and the stack.
-async fn tag(job: &Job<'_>, arn: &str, had: Option<&Value>) -> Result<(), Failure> {
-    let wanted = job.tags();
-    let had = had.and_then(Value::as_object).into_iter().flatten();
-    let keys = had.map(|(key, _)| key);
-    let old: Vec<&String> = keys.filter(|key| !wanted.contains_key(*key)).collect();
-    if !old.is_empty() {
-        let input = json!({ "resourceArn": arn, "tagKeys": old });
-        job.call(SERVICE, "UntagResource", input).await?;
-    }
-    if !wanted.is_empty() {
-        let input = json!({ "resourceArn": arn, "tags": wanted });
-        job.call(SERVICE, "TagResource", input).await?;
-    }
-    Ok(())
 }
 
 #[cfg(test)]

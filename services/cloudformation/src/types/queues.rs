@@ -9,30 +9,12 @@ use super::{Job, Type};
 use crate::documents::Physical;
 use crate::functions::text;
 
-/// The properties of a queue that are its attributes, with the values of a queue without them.
-const ATTRIBUTES: [(&str, &str); 15] = [
-    ("ContentBasedDeduplication", "false"),
-    ("DeduplicationScope", "queue"),
-    ("DelaySeconds", "0"),
-    ("FifoQueue", "true"),
-    ("FifoThroughputLimit", "perQueue"),
-    ("KmsDataKeyReusePeriodSeconds", "300"),
-    ("KmsMasterKeyId", ""),
-    // CloudFormation gives a queue this size back, though a new queue takes larger messages.
-    ("MaximumMessageSize", "262144"),
-    ("MessageRetentionPeriod", "345600"),
-    ("Policy", ""),
-    ("ReceiveMessageWaitTimeSeconds", "0"),
-    ("RedriveAllowPolicy", ""),
-    ("RedrivePolicy", ""),
-    ("SqsManagedSseEnabled", "true"),
-    ("VisibilityTimeout", "30"),
-];
+/// The properties of a queue that are not its attributes.
+const NOT_ATTRIBUTES: [&str; 2] = ["QueueName", "Tags"];
 
 pub(super) const TYPES: &[Type] = &[
     Type {
         name: "AWS::SQS::Queue",
-        replacing: &["QueueName", "FifoQueue"],
         attributes: &["Arn", "QueueName", "QueueUrl"],
         create: |job| Box::pin(queue(job)),
         update: |job| Box::pin(update_queue(job)),
@@ -45,20 +27,13 @@ pub(super) const TYPES: &[Type] = &[
     },
     Type {
         name: "AWS::SQS::QueuePolicy",
-        replacing: &[],
         attributes: &["Id"],
         create: |job| Box::pin(queue_policy(job)),
         update: |job| Box::pin(queue_policy(job)),
-        delete: |job| {
-            Box::pin(async move {
-                let queues = elements(job.handle("Queues"));
-                remove_policies(job, queues).await
-            })
-        },
+        delete: |job| Box::pin(remove_policies(job, job.handle_items("Queues"))),
     },
     Type {
         name: "AWS::SQS::QueueInlinePolicy",
-        replacing: &["Queue"],
         attributes: &[],
         create: |job| Box::pin(inline_policy(job)),
         update: |job| Box::pin(inline_policy(job)),
@@ -66,13 +41,13 @@ pub(super) const TYPES: &[Type] = &[
     },
 ];
 
-/// Returns the attributes that the template gives a queue. All of them are texts.
+/// Returns the attributes that the template gives a queue. All of them are strings.
 fn attributes(job: &Job<'_>) -> Map<String, Value> {
-    let given = ATTRIBUTES.iter().filter_map(|(name, _)| {
-        let value = job.properties.get(*name).filter(|value| !value.is_null())?;
-        Some(((*name).to_owned(), text(value).into()))
-    });
-    given.collect()
+    let names = job.properties.keys().chain(&job.changed);
+    let names = names.filter(|name| !NOT_ATTRIBUTES.contains(&name.as_str()));
+    let names = names.filter(|name| job.is_due(name));
+    let attribute = |name: &String| (name.clone(), job.text(name).unwrap_or_default().into());
+    names.map(attribute).collect()
 }
 
 async fn queue(job: &Job<'_>) -> Result<Physical, Failure> {
@@ -100,30 +75,23 @@ async fn queue(job: &Job<'_>) -> Result<Physical, Failure> {
     Ok(physical(url, attributes, Value::Null))
 }
 
-/// Changes a queue. An attribute that the template has no longer gets its default.
 async fn update_queue(job: &Job<'_>) -> Result<Physical, Failure> {
     let mut changed = attributes(job);
-    for (name, default) in ATTRIBUTES {
-        changed.entry(name).or_insert_with(|| default.into());
+    // A queue has one kind of encryption, and that of SQS is the default.
+    if job.is_removed("KmsMasterKeyId") {
+        let is_managed = job.text("SqsManagedSseEnabled");
+        let is_managed = is_managed.unwrap_or_else(|| "true".to_owned());
+        changed.insert("SqsManagedSseEnabled".to_owned(), is_managed.into());
+    } else if job.text("KmsMasterKeyId").is_some()
+        && !job.given.contains_key("SqsManagedSseEnabled")
+    {
+        changed.remove("SqsManagedSseEnabled");
     }
-    changed.retain(|name, _| job.changed.contains(name));
     if !changed.is_empty() {
         let input = json!({ "QueueUrl": job.id(), "Attributes": changed });
         job.call("sqs", "SetQueueAttributes", input).await?;
     }
-    if job.changed.contains("Tags") {
-        let queue = json!({ "QueueUrl": job.id() });
-        let known = job.call("sqs", "ListQueueTags", queue).await?;
-        let known = known.get("Tags").and_then(Value::as_object);
-        let keys: Vec<&String> = known.into_iter().flat_map(Map::keys).collect();
-        let input = json!({ "QueueUrl": job.id(), "TagKeys": keys });
-        job.call("sqs", "UntagQueue", input).await?;
-        if !job.tags().is_empty() {
-            let input = json!({ "QueueUrl": job.id(), "Tags": job.tag_map() });
-            job.call("sqs", "TagQueue", input).await?;
-        }
-    }
-    Ok(job.before.cloned().unwrap_or_default())
+    job.unchanged().await
 }
 
 async fn set_policy(job: &Job<'_>, queue: &Value) -> Result<(), Failure> {
@@ -140,31 +108,22 @@ async fn remove_policies(job: &Job<'_>, queues: Vec<Value>) -> Result<(), Failur
     Ok(())
 }
 
-/// Returns the elements of a list.
-fn elements(list: Value) -> Vec<Value> {
-    match list {
-        Value::Array(elements) => elements,
-        _ => Vec::new(),
-    }
-}
-
 /// Sets the policy of several queues. A queue that the template no longer names loses it.
 async fn queue_policy(job: &Job<'_>) -> Result<Physical, Failure> {
-    let queues = elements(job.property("Queues").cloned().unwrap_or_default());
-    let mut earlier = elements(job.handle("Queues"));
+    let queues = job.items("Queues");
+    let id = job.label(80);
+    let mut policy = physical(id.as_str(), json!({ "Id": id }), json!({ "Queues": [] }));
+    for (index, queue) in queues.iter().enumerate() {
+        set_policy(job, queue).await?;
+        policy
+            .handle
+            .insert("Queues".to_owned(), queues[..=index].into());
+        job.note(&policy);
+    }
+    let mut earlier = job.handle_items("Queues");
     earlier.retain(|queue| !queues.contains(queue));
     remove_policies(job, earlier).await?;
-    for queue in &queues {
-        set_policy(job, queue).await?;
-    }
-    let id = job
-        .before
-        .map_or_else(|| job.name("", 80), |before| before.id.clone());
-    Ok(physical(
-        id.as_str(),
-        json!({ "Id": id }),
-        json!({ "Queues": queues }),
-    ))
+    Ok(policy)
 }
 
 /// Sets the policy of one queue, whose URL is the id of the resource.

@@ -205,7 +205,7 @@ fn output(cx: &Context, reading: &Reading, operation: &str) -> Option<&'static S
     cx.platform.operation(reading.service, operation)?.output
 }
 
-fn member_of(shape: &'static Shape, name: &str) -> Option<&'static Shape> {
+pub(super) fn member_of(shape: &'static Shape, name: &str) -> Option<&'static Shape> {
     let Kind::Structure { members } = &shape.kind else {
         return None;
     };
@@ -255,7 +255,7 @@ impl Reading {
             parts.push((value, shape));
         }
         let mut found = Map::new();
-        for property in &schema.properties {
+        for property in schema.properties.keys() {
             if Schema::lists(&schema.write_only, property) {
                 continue;
             }
@@ -350,13 +350,15 @@ fn typed(name: &str, value: Value) -> Value {
 }
 
 /// Returns tags as a map, or as a list of keys and values.
-fn as_tags(tags: &Value, is_map: bool) -> Value {
+pub(super) fn as_tags(tags: &Value, is_map: bool) -> Value {
     let pairs: Map<String, Value> = match tags {
         Value::Object(tags) => tags.clone(),
         Value::Array(tags) => {
             let pair = |tag: &Value| {
                 let tag = tag.as_object()?;
-                Some((member(tag, "Key"), member(tag, "Value").into()))
+                // KMS has other names.
+                let part = |name: &str| member(tag, name) + &member(tag, &format!("Tag{name}"));
+                Some((part("Key"), part("Value").into()))
             };
             tags.iter().filter_map(pair).collect()
         }

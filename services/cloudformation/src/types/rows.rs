@@ -33,9 +33,10 @@ impl Row {
     pub(crate) async fn create_of(
         &self,
         job: &Job<'_>,
-        input: Map<String, Value>,
+        mut input: Map<String, Value>,
     ) -> Result<Physical, Failure> {
         let operation = format!("Create{}", self.noun);
+        input.insert("Tags".to_owned(), job.tag_map());
         let input = Value::Object(input);
         let answer = job.call(self.service, &operation, input).await?;
         Ok(self.made(job, &answer))
@@ -46,8 +47,7 @@ impl Row {
         let operation = format!("Update{}", self.noun);
         let mut input = job.properties.clone();
         input.insert(self.id.to_owned(), job.id().into());
-        job.call(self.service, &operation, Value::Object(input))
-            .await?;
+        job.update(self.service, &operation, input).await?;
         Ok(job.before.cloned().unwrap_or_default())
     }
 
@@ -85,13 +85,12 @@ impl Row {
     }
 }
 
-/// Makes a type of a row: name, row, replacing properties, attributes.
+/// Makes a type of a row: name, row, attributes.
 macro_rules! row {
-    ($name:literal, $row:expr, $replacing:expr, $attributes:expr) => {{
+    ($name:literal, $row:expr, $attributes:expr) => {{
         const ROW: $crate::types::rows::Row = $row;
         $crate::types::Type {
             name: $name,
-            replacing: &$replacing,
             attributes: &$attributes,
             create: |job| Box::pin(ROW.create(job)),
             update: |job| Box::pin(ROW.update(job)),

@@ -12,7 +12,6 @@ const SERVICE: &str = "scheduler";
 pub(super) const TYPES: &[Type] = &[
     Type {
         name: "AWS::Scheduler::Schedule",
-        replacing: &["Name", "GroupName"],
         attributes: &["Arn"],
         create: |job| Box::pin(schedule(job, "CreateSchedule")),
         update: |job| Box::pin(schedule(job, "UpdateSchedule")),
@@ -25,10 +24,9 @@ pub(super) const TYPES: &[Type] = &[
     },
     Type {
         name: "AWS::Scheduler::ScheduleGroup",
-        replacing: &["Name"],
         attributes: &["Arn", "CreationDate", "LastModificationDate", "State"],
         create: |job| Box::pin(group(job)),
-        update: |job| Box::pin(tag_group(job)),
+        update: |job| Box::pin(job.unchanged()),
         delete: |job| {
             Box::pin(async move {
                 let input = json!({ "Name": job.id() });
@@ -77,32 +75,4 @@ async fn group(job: &Job<'_>) -> Result<Physical, Failure> {
         .call(SERVICE, "GetScheduleGroup", json!({ "Name": name }))
         .await?;
     Ok(physical(name, Value::Object(found), Value::Null))
-}
-
-async fn tag_group(job: &Job<'_>) -> Result<Physical, Failure> {
-    let before = job.before.cloned().unwrap_or_default();
-    let arn = before.attributes.get("Arn").cloned().unwrap_or_default();
-    let listed = job
-        .call(
-            SERVICE,
-            "ListTagsForResource",
-            json!({ "ResourceArn": arn }),
-        )
-        .await?;
-    let listed = listed.get("Tags").and_then(Value::as_array);
-    let wanted = job.tags();
-    let keys = listed
-        .into_iter()
-        .flatten()
-        .filter_map(|tag| tag["Key"].as_str());
-    let old: Vec<&str> = keys.filter(|key| !wanted.contains_key(*key)).collect();
-    if !old.is_empty() {
-        let input = json!({ "ResourceArn": arn, "TagKeys": old });
-        job.call(SERVICE, "UntagResource", input).await?;
-    }
-    if !wanted.is_empty() {
-        let input = json!({ "ResourceArn": arn, "Tags": job.tag_list() });
-        job.call(SERVICE, "TagResource", input).await?;
-    }
-    Ok(before)
 }

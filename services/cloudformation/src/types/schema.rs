@@ -1,5 +1,5 @@
-//! The facts about resource types that AWS's schemas have: which properties identify a resource, and
-//! which ones cannot be read or changed. `scripts/resource-types` writes them.
+//! AWS's schemas of resource types: the properties with their shapes and defaults, and those that
+//! identify a resource or cannot be read or changed. `cargo xtask models` writes them.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -7,7 +7,7 @@ use std::sync::LazyLock;
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
-use crate::functions::text;
+use crate::functions::{boolean, text};
 
 /// The facts about one type.
 #[derive(Debug, Default, Deserialize)]
@@ -15,13 +15,18 @@ use crate::functions::text;
 pub struct Schema {
     /// The properties that identify a resource, in the order of its identifier.
     pub identifier: Vec<String>,
-    pub properties: Vec<String>,
+    /// The shape of each property: `"boolean"`, `"number"`, `"any"`, a list with the shape of its
+    /// items, or an object with the shapes of its members.
+    pub properties: Map<String, Value>,
+    pub defaults: Map<String, Value>,
     /// The properties that the service sets. A dot leads to a nested one.
     pub read_only: Vec<String>,
     /// The properties that no answer has, such as passwords.
     pub write_only: Vec<String>,
     /// The properties that only a new resource can get.
     pub create_only: Vec<String>,
+    /// The properties of which some changes need a new resource.
+    pub conditional_create_only: Vec<String>,
     pub required: Vec<String>,
     /// Whether tags are a map. Most types have a list.
     pub has_tag_map: bool,
@@ -65,6 +70,48 @@ impl Schema {
     }
 }
 
+/// Checks a value against its shape, and converts booleans that are written as strings. A single
+/// value in the place of a list is a list of one.
+///
+/// # Errors
+/// The first mismatch, in the words of AWS's validation. It never quotes a value.
+pub(super) fn conform(value: &mut Value, shape: &Value, path: &str) -> Result<(), String> {
+    let expected = |kind: &str| Err(format!("{path}: expected type: {kind}"));
+    match (shape, value) {
+        (_, Value::Null) => {}
+        (Value::Array(shapes), value) => {
+            if !value.is_array() {
+                *value = Value::Array(vec![value.take()]);
+            }
+            let items = value.as_array_mut().into_iter().flatten().enumerate();
+            for ((index, item), shape) in items.zip(shapes.iter().cycle()) {
+                conform(item, shape, &format!("{path}/{index}"))?;
+            }
+        }
+        (Value::Object(shapes), Value::Object(members)) => {
+            for (name, member) in members {
+                let shape = shapes.get(name).ok_or_else(|| extraneous(path, name))?;
+                conform(member, shape, &format!("{path}/{name}"))?;
+            }
+        }
+        (Value::Object(_), _) => return expected("JSONObject"),
+        (shape, value) if shape == "boolean" => match boolean(value) {
+            Some(flag) => *value = flag.into(),
+            None => return expected("Boolean"),
+        },
+        (shape, value) if shape == "number" && text(value).trim().parse::<f64>().is_err() => {
+            return expected("Number");
+        }
+        _ => {}
+    }
+    Ok(())
+}
+
+/// Returns the message about a member that the schema does not have.
+pub(super) fn extraneous(path: &str, name: &str) -> String {
+    format!("{path}: extraneous key [{name}] is not permitted")
+}
+
 #[cfg(test)]
 mod tests {
     use super::super::Types;
@@ -79,7 +126,7 @@ mod tests {
             .collect();
         assert!(
             missing.is_empty(),
-            "run scripts/resource-types: {missing:?}"
+            "add them to types.json and run `cargo xtask models`: {missing:?}"
         );
     }
 

@@ -22,18 +22,18 @@ const TOPIC: [&str; 8] = [
     "TracingConfig",
 ];
 /// The properties of a subscription that are its attributes too.
-const SUBSCRIPTION: [&str; 5] = [
+const SUBSCRIPTION: [&str; 6] = [
     "DeliveryPolicy",
     "FilterPolicy",
     "FilterPolicyScope",
     "RawMessageDelivery",
     "RedrivePolicy",
+    "SubscriptionRoleArn",
 ];
 
 pub(super) const TYPES: &[Type] = &[
     Type {
         name: "AWS::SNS::Topic",
-        replacing: &["TopicName", "FifoTopic"],
         attributes: &["TopicArn", "TopicName"],
         create: |job| Box::pin(create_topic(job)),
         update: |job| Box::pin(update_topic(job)),
@@ -46,7 +46,6 @@ pub(super) const TYPES: &[Type] = &[
     },
     Type {
         name: "AWS::SNS::TopicPolicy",
-        replacing: &[],
         attributes: &["Id"],
         create: |job| Box::pin(put_policy(job, "Topics")),
         update: |job| Box::pin(put_policy(job, "Topics")),
@@ -54,7 +53,6 @@ pub(super) const TYPES: &[Type] = &[
     },
     Type {
         name: "AWS::SNS::TopicInlinePolicy",
-        replacing: &["TopicArn"],
         attributes: &[],
         create: |job| Box::pin(put_policy(job, "TopicArn")),
         update: |job| Box::pin(put_policy(job, "TopicArn")),
@@ -62,13 +60,17 @@ pub(super) const TYPES: &[Type] = &[
     },
     Type {
         name: "AWS::SNS::Subscription",
-        replacing: &["TopicArn", "Protocol", "Endpoint"],
         attributes: &["Arn"],
         create: |job| Box::pin(subscription(job)),
         update: |job| {
             Box::pin(async move {
                 let place = json!({ "SubscriptionArn": job.id() });
-                set_attributes(job, "SetSubscriptionAttributes", &place, &SUBSCRIPTION).await?;
+                let mut names = SUBSCRIPTION;
+                // Only a filter of message bodies may be nested, so that scope comes first.
+                if job.text("FilterPolicyScope").as_deref() == Some("MessageBody") {
+                    names.reverse();
+                }
+                set_attributes(job, "SetSubscriptionAttributes", &place, &names).await?;
                 Ok(job.before.cloned().unwrap_or_default())
             })
         },
@@ -135,7 +137,7 @@ async fn create_topic(job: &Job<'_>) -> Result<Physical, Failure> {
     let shown = json!({ "TopicArn": arn, "TopicName": name });
     let mut made = physical(arn, shown, Value::Null);
     job.note(&made);
-    made.handle = subscribe_all(job, &made.id, &[]).await?;
+    made.handle = subscribe_all(job, &made.id).await?;
     Ok(made)
 }
 
@@ -144,34 +146,19 @@ async fn update_topic(job: &Job<'_>) -> Result<Physical, Failure> {
     let place = json!({ "TopicArn": updated.id });
     set_attributes(job, "SetTopicAttributes", &place, &TOPIC).await?;
     if job.changed.contains("Subscription") {
-        let before = job.handle("Subscriptions");
-        let before: Vec<String> = before.as_array().into_iter().flatten().map(text).collect();
-        updated.handle = subscribe_all(job, &updated.id, &before).await?;
+        updated.handle = subscribe_all(job, &updated.id).await?;
     }
-    let resource = json!({ "ResourceArn": updated.id });
-    let listed = job.call("sns", "ListTagsForResource", resource).await?;
-    let listed = listed.get("Tags").and_then(Value::as_array);
-    let wanted = job.tags();
-    let keys = listed.into_iter().flatten().map(|tag| text(&tag["Key"]));
-    let old: Vec<String> = keys.filter(|key| !wanted.contains_key(key)).collect();
-    if !old.is_empty() {
-        let input = json!({ "ResourceArn": updated.id, "TagKeys": old });
-        job.call("sns", "UntagResource", input).await?;
-    }
-    if !wanted.is_empty() {
-        let input = json!({ "ResourceArn": updated.id, "Tags": job.tag_list() });
-        job.call("sns", "TagResource", input).await?;
+    if job.changed.contains("DataProtectionPolicy") {
+        let policy = job.text("DataProtectionPolicy").unwrap_or_default();
+        let input = json!({ "ResourceArn": updated.id, "DataProtectionPolicy": policy });
+        job.call("sns", "PutDataProtectionPolicy", input).await?;
     }
     Ok(updated)
 }
 
 /// Makes the subscriptions in a topic's own properties, and deletes those of before that are not
 /// among them. Returns the record of them.
-async fn subscribe_all(
-    job: &Job<'_>,
-    topic: &str,
-    before: &[String],
-) -> Result<Map<String, Value>, Failure> {
+async fn subscribe_all(job: &Job<'_>, topic: &str) -> Result<Map<String, Value>, Failure> {
     let mut made = Vec::new();
     let wanted = job.property("Subscription").and_then(Value::as_array);
     for one in wanted.into_iter().flatten() {
@@ -179,8 +166,10 @@ async fn subscribe_all(
         input["TopicArn"] = topic.into();
         input["ReturnSubscriptionArn"] = true.into();
         let answer = job.call("sns", "Subscribe", input).await?;
-        made.push(member(&answer, "SubscriptionArn"));
+        made.push(Value::from(member(&answer, "SubscriptionArn")));
+        job.note_handle(topic, json!({ "Subscriptions": made }));
     }
+    let before = job.handle_items("Subscriptions");
     for old in before.iter().filter(|old| !made.contains(old)) {
         let input = json!({ "SubscriptionArn": old });
         job.remove("sns", "Unsubscribe", input).await?;
@@ -208,18 +197,20 @@ async fn put_policy(job: &Job<'_>, property: &str) -> Result<Physical, Failure> 
         Some(topic) => BTreeSet::from([text(topic)]),
         None => BTreeSet::new(),
     };
+    let id = match job.text("TopicArn") {
+        Some(topic) => topic,
+        None => job.label(128),
+    };
+    let mut done = Vec::new();
     for topic in &named {
         let policy = job.text("PolicyDocument");
         let input =
             json!({ "TopicArn": topic, "AttributeName": "Policy", "AttributeValue": policy });
         job.call("sns", "SetTopicAttributes", input).await?;
+        done.push(topic);
+        job.note_handle(&id, json!({ "Topics": done }));
     }
     take_back(job, &named).await?;
-    let id = match (job.before, property) {
-        (Some(before), _) => before.id.clone(),
-        (None, "TopicArn") => job.text("TopicArn").unwrap_or_default(),
-        (None, _) => job.name("", 128),
-    };
     Ok(physical(
         id.clone(),
         json!({ "Id": id }),
@@ -229,8 +220,8 @@ async fn put_policy(job: &Job<'_>, property: &str) -> Result<Physical, Failure> 
 
 /// Gives the topics of before their default policy, except for some.
 async fn take_back(job: &Job<'_>, except: &BTreeSet<String>) -> Result<(), Failure> {
-    let before = job.handle("Topics");
-    let before = before.as_array().into_iter().flatten().map(text);
+    let before = job.handle_items("Topics");
+    let before = before.iter().map(text);
     for topic in before.filter(|topic| !except.contains(topic)) {
         let input = json!({ "TopicArn": topic, "AttributeName": "Policy", "AttributeValue": "" });
         job.remove("sns", "SetTopicAttributes", input).await?;

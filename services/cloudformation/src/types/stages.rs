@@ -1,13 +1,26 @@
-//! The stages of REST APIs, with their settings as patches.
+//! The stages and deployments of REST APIs.
 
 use hearth_kit::Failure;
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 
-use super::Job;
-use super::apigateway::{SERVICE, patch};
-use super::job::physical;
+use super::apigateway::SERVICE;
+use super::job::{member, physical};
+use super::{Job, patches};
 use crate::documents::Physical;
 use crate::functions::text;
+
+/// The members of a deployment's `StageDescription` that are properties of stages too.
+const OF_STAGES: [&str; 9] = [
+    "AccessLogSetting",
+    "CacheClusterEnabled",
+    "CacheClusterSize",
+    "CanarySetting",
+    "ClientCertificateId",
+    "Description",
+    "DocumentationVersion",
+    "TracingEnabled",
+    "Variables",
+];
 
 pub(super) async fn stage(job: &Job<'_>) -> Result<Physical, Failure> {
     // Names of stages have no hyphens.
@@ -18,84 +31,128 @@ pub(super) async fn stage(job: &Job<'_>) -> Result<Physical, Failure> {
             .unwrap_or_else(|| job.name("", 128).replace('-', "")),
     };
     let handle = json!({ "RestApiId": job.property("RestApiId"), "StageName": name });
+    let stage = physical(name.as_str(), Value::Null, handle.clone());
+    let mut desired = patches::changed(job, &[]);
     if job.before.is_none() {
         let mut input = job.properties.clone();
-        input.insert("StageName".to_owned(), name.as_str().into());
+        input.insert("StageName".to_owned(), name.into());
         let canary = input.remove("CanarySetting");
         input.extend(canary.map(|canary| ("CanarySettings".to_owned(), canary)));
         input.insert("Tags".to_owned(), job.tag_map());
-        job.call(SERVICE, "CreateStage", Value::Object(input))
-            .await?;
-    }
-    let mut operations = Vec::new();
-    let is_set = |property: &str| {
-        job.property(property)
-            .filter(|_| job.before.is_none() || job.changed.contains(property))
-    };
-    if job.before.is_some() {
-        let own = [
-            ("/deploymentId", is_set("DeploymentId").cloned()),
-            ("/description", is_set("Description").cloned()),
-            ("/tracingEnabled", is_set("TracingEnabled").cloned()),
-            (
-                "/cacheClusterEnabled",
-                is_set("CacheClusterEnabled").cloned(),
-            ),
-        ];
-        operations.extend(patch(&own).as_array().cloned().unwrap_or_default());
-        for (variable, value) in is_set("Variables")
-            .and_then(Value::as_object)
-            .into_iter()
-            .flatten()
-        {
-            let path = format!("/variables/{variable}");
-            operations.push(json!({ "op": "replace", "path": path, "value": text(value) }));
+        job.call(SERVICE, "CreateStage", input.into()).await?;
+        job.note(&stage);
+        for property in ["AccessLogSetting", "MethodSettings"] {
+            desired.extend(
+                job.property(property)
+                    .map(|value| (property, value.clone())),
+            );
         }
     }
-    if let Some(log) = is_set("AccessLogSetting") {
-        let own = [
-            (
-                "/accessLogSettings/destinationArn",
-                log.get("DestinationArn").cloned(),
-            ),
-            ("/accessLogSettings/format", log.get("Format").cloned()),
-        ];
-        operations.extend(patch(&own).as_array().cloned().unwrap_or_default());
-    }
-    for setting in is_set("MethodSettings")
-        .and_then(Value::as_array)
-        .into_iter()
-        .flatten()
-    {
-        operations.extend(method_setting(setting));
-    }
-    if !operations.is_empty() {
-        let mut input = handle.clone();
-        input["PatchOperations"] = operations.into();
-        job.call(SERVICE, "UpdateStage", input).await?;
-    }
-    Ok(physical(name, Value::Null, handle))
+    patches::apply(job, "Stage", handle, &desired).await?;
+    Ok(stage)
 }
 
-/// Returns the operations of a patch for the settings of a method.
-fn method_setting(setting: &Value) -> Vec<Value> {
-    let member = |name: &str| setting.get(name).map(text);
-    let path = member("ResourcePath").unwrap_or_else(|| "/*".to_owned());
-    let path = path.trim_start_matches('/').replace('/', "~1");
-    let method = member("HttpMethod").unwrap_or_else(|| "*".to_owned());
-    [
-        ("MetricsEnabled", "metrics/enabled"),
-        ("LoggingLevel", "logging/loglevel"),
-        ("DataTraceEnabled", "logging/dataTrace"),
-        ("ThrottlingBurstLimit", "throttling/burstLimit"),
-        ("ThrottlingRateLimit", "throttling/rateLimit"),
-        ("CachingEnabled", "caching/enabled"),
-        ("CacheTtlInSeconds", "caching/ttlInSeconds"),
-    ]
-    .into_iter()
-    .filter_map(|(name, end)| {
-        let value = member(name)?;
-        Some(json!({ "op": "replace", "path": format!("/{path}/{method}/{end}"), "value": value }))
-    })
-    .collect()
+/// Returns the id of a stage's deployment. `None`: there is no such stage.
+async fn deployment_of(job: &Job<'_>, stage: &Value) -> Result<Option<String>, Failure> {
+    if stage["StageName"].is_null() {
+        return Ok(None);
+    }
+    match job.call(SERVICE, "GetStage", stage.clone()).await {
+        Err(failure) if failure.is_missing() => Ok(None),
+        response => Ok(Some(member(&response?, "deploymentId"))),
+    }
+}
+
+/// Returns the members that name the stage in a handle or in properties.
+fn stage_in(members: &Map<String, Value>) -> Value {
+    json!({ "RestApiId": members.get("RestApiId"), "StageName": members.get("StageName") })
+}
+
+pub(super) async fn create_deployment(job: &Job<'_>) -> Result<Physical, Failure> {
+    let mut handle = stage_in(&job.properties);
+    let previous = deployment_of(job, &handle).await?;
+    let mut input = job.properties.clone();
+    let canary = input.remove("DeploymentCanarySettings");
+    input.extend(canary.map(|canary| ("CanarySettings".to_owned(), canary)));
+    input.remove("StageDescription");
+    let response = job.call(SERVICE, "CreateDeployment", input.into()).await?;
+    let id = member(&response, "id");
+    handle["DeploymentId"] = id.as_str().into();
+    handle["PreviousDeploymentId"] = previous.into();
+    let deployment = physical(id.as_str(), json!({ "DeploymentId": id }), handle);
+    job.note(&deployment);
+    describe_stage(job).await?;
+    Ok(deployment)
+}
+
+/// Applies the `StageDescription` of a deployment to its stage.
+async fn describe_stage(job: &Job<'_>) -> Result<(), Failure> {
+    let is_due = job.is_due("StageDescription") || job.changed.contains("StageName");
+    if job.text("StageName").is_none() || !is_due {
+        return Ok(());
+    }
+    let description = job.property("StageDescription").unwrap_or(&Value::Null);
+    let mut desired = Vec::from(OF_STAGES.map(|name| (name, description[name].clone())));
+    // The description itself has the settings of all methods.
+    let own = description["MethodSettings"]
+        .as_array()
+        .into_iter()
+        .flatten();
+    let methods = std::iter::once(description).chain(own).cloned();
+    desired.push(("MethodSettings", methods.collect()));
+    if job.before.is_none() {
+        desired.retain(|(_, value)| !value.is_null());
+    }
+    patches::apply(job, "Stage", stage_in(&job.properties), &desired).await
+}
+
+/// Updates a deployment. It keeps its snapshot of the API, and may move to another stage.
+pub(super) async fn update_deployment(job: &Job<'_>) -> Result<Physical, Failure> {
+    let mut deployment = job.unchanged().await?;
+    let desired = patches::changed(job, &["StageDescription", "StageName"]);
+    let place = json!({ "RestApiId": job.property("RestApiId"), "DeploymentId": job.id() });
+    patches::apply(job, "Deployment", place, &desired).await?;
+    if job.changed.contains("StageName") {
+        let mut stage = stage_in(&job.properties);
+        let name = stage["StageName"].clone();
+        let previous = deployment_of(job, &stage).await?;
+        deployment
+            .handle
+            .insert("StageName".to_owned(), name.clone());
+        job.note(&deployment);
+        if previous.is_some() {
+            patches::apply(job, "Stage", stage, &[("DeploymentId", job.id().into())]).await?;
+        } else if !name.is_null() {
+            stage["DeploymentId"] = job.id().into();
+            job.call(SERVICE, "CreateStage", stage).await?;
+        }
+        for handle in job.before.into_iter().flat_map(Physical::handles) {
+            if handle.get("StageName") != Some(&name) {
+                release_stage(job, stage_in(handle), &Value::Null).await?;
+            }
+        }
+    }
+    describe_stage(job).await?;
+    Ok(deployment)
+}
+
+/// Deletes a stage that has the job's deployment, or gives it the deployment `previous` back.
+async fn release_stage(job: &Job<'_>, stage: Value, previous: &Value) -> Result<(), Failure> {
+    if deployment_of(job, &stage).await?.as_deref() != Some(job.id()) {
+        return Ok(());
+    }
+    if text(previous).is_empty() {
+        return job.remove(SERVICE, "DeleteStage", stage).await;
+    }
+    patches::apply(job, "Stage", stage, &[("DeploymentId", previous.clone())]).await
+}
+
+/// Deletes a deployment with its stage. A rollback leaves a stage that existed before.
+pub(super) async fn delete_deployment(job: &Job<'_>) -> Result<(), Failure> {
+    let handle = job.unchanged().await?.handle;
+    let previous = handle
+        .get("PreviousDeploymentId")
+        .filter(|_| job.stack.is_rollback);
+    release_stage(job, stage_in(&handle), previous.unwrap_or(&Value::Null)).await?;
+    job.remove(SERVICE, "DeleteDeployment", handle.into()).await
 }

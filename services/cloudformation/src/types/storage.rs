@@ -11,12 +11,18 @@ use crate::documents::Physical;
 use crate::functions::text;
 use crate::xml;
 
-/// The settings of a bucket: the property, the subresource, and the root of the document.
-const SETTINGS: [(&str, &str, &str); 11] = [
+/// The settings of a bucket: the property, the subresource, and the root of the document. Versioning
+/// and Object Lock are the first two.
+const SETTINGS: [(&str, &str, &str); 12] = [
     (
         "VersioningConfiguration",
         "versioning",
         "VersioningConfiguration",
+    ),
+    (
+        "ObjectLockConfiguration",
+        "object-lock",
+        "ObjectLockConfiguration",
     ),
     (
         "OwnershipControls",
@@ -56,7 +62,6 @@ const SETTINGS: [(&str, &str, &str); 11] = [
 pub(super) const TYPES: &[Type] = &[
     Type {
         name: "AWS::S3::Bucket",
-        replacing: &["BucketName"],
         attributes: &[
             "Arn",
             "DomainName",
@@ -81,7 +86,6 @@ pub(super) const TYPES: &[Type] = &[
     },
     Type {
         name: "AWS::S3::BucketPolicy",
-        replacing: &["Bucket"],
         attributes: &[],
         create: |job| Box::pin(bucket_policy(job)),
         update: |job| Box::pin(bucket_policy(job)),
@@ -174,32 +178,57 @@ async fn bucket(job: &Job<'_>) -> Result<Physical, Failure> {
 
 /// Sets the settings of a bucket that changed.
 async fn settings(job: &Job<'_>, name: &str) -> Result<(), Failure> {
+    if job.is_due("ObjectLockEnabled") && job.text("ObjectLockEnabled").as_deref() == Some("true") {
+        enable_object_lock(job, name).await?;
+    }
     for (property, subresource, root) in SETTINGS {
         let value = match property {
-            "Tags" => Some(job.tag_list())
-                .filter(|tags| tags.as_array().is_some_and(|tags| !tags.is_empty())),
+            "Tags" => Some(job.tag_list()).filter(|tags| !tags.is_null()),
             _ => job.property(property).cloned(),
         };
-        let is_changed = job.before.is_none() || job.changed.contains(property);
-        if !is_changed {
+        if !job.changed.contains(property) && (job.before.is_some() || value.is_none()) {
             continue;
         }
-        let Some(value) = value else {
-            let deletes = [
-                "cors",
-                "lifecycle",
-                "tagging",
-                "website",
-                "encryption",
-                "publicAccessBlock",
-                "ownershipControls",
-            ];
-            if job.before.is_some() && deletes.contains(&subresource) {
-                s3(job, (Method::DELETE, name, subresource), Bytes::new()).await?;
-            }
+        let is_reset = !job.given.contains_key(property) && (property != "Tags" || value.is_none());
+        // A reset must not enable Object Lock, which cannot be disabled again.
+        if is_reset && subresource == "object-lock" && !has_object_lock(job, name).await? {
             continue;
+        }
+        let result = match value {
+            Some(value) => {
+                let document = xml::bucket_setting(property, root, &value);
+                s3(job, (Method::PUT, name, subresource), document.into()).await
+            }
+            None => s3(job, (Method::DELETE, name, subresource), Bytes::new()).await,
         };
-        let document = xml::bucket_setting(property, root, &value);
+        match result {
+            // A server without a setting has nothing to reset.
+            Err(failure) if failure.status == 501 && is_reset => {}
+            Err(failure) if failure.status == 501 => {
+                let text = format!("The S3 server does not implement {property}.");
+                return Err(Failure::new(failure.code, text, failure.status));
+            }
+            result => result?,
+        }
+    }
+    Ok(())
+}
+
+async fn has_object_lock(job: &Job<'_>, name: &str) -> Result<bool, Failure> {
+    match s3(job, (Method::GET, name, "object-lock"), Bytes::new()).await {
+        Err(failure) if failure.is_missing() || failure.status == 501 => Ok(false),
+        result => result.map(|()| true),
+    }
+}
+
+/// Enables Object Lock, and the versioning that it needs.
+async fn enable_object_lock(job: &Job<'_>, name: &str) -> Result<(), Failure> {
+    if has_object_lock(job, name).await? {
+        return Ok(());
+    }
+    for (setting, member) in SETTINGS.iter().zip(["Status", "ObjectLockEnabled"]) {
+        let (property, subresource, root) = *setting;
+        let document = xml::bucket_setting(property, root, &json!({ member: "Enabled" }));
         s3(job, (Method::PUT, name, subresource), document.into()).await?;
     }
     Ok(())

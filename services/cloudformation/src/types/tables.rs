@@ -1,5 +1,6 @@
-//! The types of DynamoDB and Kinesis.
+//! The types of DynamoDB.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use hearth_kit::Failure;
@@ -11,9 +12,9 @@ use crate::documents::Physical;
 use crate::functions::text;
 
 /// The pause between two looks at a table or a stream that is being made.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+pub(super) const LOOK_EVERY: Duration = Duration::from_millis(100);
 /// The most looks: ten minutes.
-const LOOKS_MAX: u32 = 6_000;
+pub(super) const LOOKS_MAX: u32 = 6_000;
 /// The members of tables that are numbers. Templates may write them as texts.
 const NUMBERS: [&str; 4] = [
     "ReadCapacityUnits",
@@ -34,57 +35,18 @@ const OF_TABLES: [&str; 9] = [
     "TableClass",
 ];
 
-pub(super) const TYPES: &[Type] = &[
-    Type {
-        name: "AWS::DynamoDB::Table",
-        replacing: &["TableName", "KeySchema", "LocalSecondaryIndexes"],
-        attributes: &["Arn", "StreamArn"],
-        create: |job| Box::pin(table(job)),
-        update: |job| Box::pin(update_table(job)),
-        delete: |job| {
-            Box::pin(async move {
-                job.remove("dynamodb", "DeleteTable", json!({ "TableName": job.id() }))
-                    .await
-            })
-        },
-    },
-    Type {
-        name: "AWS::Kinesis::Stream",
-        replacing: &["Name"],
-        attributes: &["Arn"],
-        create: |job| Box::pin(stream(job)),
-        update: |job| Box::pin(stream(job)),
-        delete: |job| {
-            Box::pin(async move {
-                let input = json!({ "StreamName": job.id(), "EnforceConsumerDeletion": true });
-                job.remove("kinesis", "DeleteStream", input).await
-            })
-        },
-    },
-    Type {
-        name: "AWS::Kinesis::StreamConsumer",
-        replacing: &["*"],
-        attributes: &[
-            "ConsumerARN",
-            "ConsumerName",
-            "ConsumerStatus",
-            "ConsumerCreationTimestamp",
-            "StreamARN",
-        ],
-        create: |job| Box::pin(consumer(job)),
-        update: |job| Box::pin(consumer(job)),
-        delete: |job| {
-            Box::pin(async move {
-                job.remove(
-                    "kinesis",
-                    "DeregisterStreamConsumer",
-                    json!({ "ConsumerARN": job.id() }),
-                )
+pub(super) const TYPES: &[Type] = &[Type {
+    name: "AWS::DynamoDB::Table",
+    attributes: &["Arn", "StreamArn"],
+    create: |job| Box::pin(table(job)),
+    update: |job| Box::pin(update_table(job)),
+    delete: |job| {
+        Box::pin(async move {
+            job.remove("dynamodb", "DeleteTable", json!({ "TableName": job.id() }))
                 .await
-            })
-        },
+        })
     },
-];
+}];
 
 /// Converts the texts of some members to numbers.
 fn with_numbers(value: Value) -> Value {
@@ -94,7 +56,7 @@ fn with_numbers(value: Value) -> Value {
             let member = |(name, value): (String, Value)| {
                 let number = NUMBERS
                     .contains(&name.as_str())
-                    .then(|| text(&value).parse::<u64>().ok());
+                    .then(|| text(&value).trim().parse::<i64>().ok());
                 let value = number
                     .flatten()
                     .map_or_else(|| with_numbers(value), Value::from);
@@ -149,23 +111,15 @@ pub(super) async fn table(job: &Job<'_>) -> Result<Physical, Failure> {
 /// Waits until a table is ready, sets what has an operation of its own, and returns its record.
 async fn table_settings(job: &Job<'_>, name: &str) -> Result<Physical, Failure> {
     let table = active_table(job, name).await?;
-    let is_set = |property: &str| {
-        job.property(property).is_some() && (job.before.is_none() || job.changed.contains(property))
-    };
-    if is_set("TimeToLiveSpecification") {
-        let rule = job.property("TimeToLiveSpecification");
-        let enabled = rule
-            .and_then(|rule| rule.get("Enabled"))
-            .map(text)
-            .as_deref()
-            == Some("true");
-        let attribute = rule.and_then(|rule| rule.get("AttributeName"));
-        let rule = json!({ "Enabled": enabled, "AttributeName": attribute });
-        let input = json!({ "TableName": name, "TimeToLiveSpecification": rule });
-        job.call("dynamodb", "UpdateTimeToLive", input).await?;
+    if job.is_due("TimeToLiveSpecification") {
+        time_to_live(job, name).await?;
     }
-    if is_set("PointInTimeRecoverySpecification") {
-        let input = json!({ "TableName": name, "PointInTimeRecoverySpecification": job.property("PointInTimeRecoverySpecification") });
+    if job.is_due("PointInTimeRecoverySpecification") {
+        let off = json!({ "PointInTimeRecoveryEnabled": false });
+        let recovery = job
+            .property("PointInTimeRecoverySpecification")
+            .unwrap_or(&off);
+        let input = json!({ "TableName": name, "PointInTimeRecoverySpecification": recovery });
         match job.call("dynamodb", "UpdateContinuousBackups", input).await {
             // Servers other than AWS's have backups of their own.
             Err(failure) if failure.code.contains("Unknown") || failure.status == 501 => {}
@@ -174,6 +128,33 @@ async fn table_settings(job: &Job<'_>, name: &str) -> Result<Physical, Failure> 
     }
     let attributes = json!({ "Arn": member(&table, "TableArn"), "StreamArn": member(&table, "LatestStreamArn") });
     Ok(physical(name, attributes, Value::Null))
+}
+
+/// Reconciles the expiry of items. The service rejects a call that changes nothing, and another
+/// attribute while one is in use.
+async fn time_to_live(job: &Job<'_>, name: &str) -> Result<(), Failure> {
+    let rule = job.property("TimeToLiveSpecification");
+    let rule = rule.filter(|rule| text(&rule["Enabled"]) == "true");
+    let wanted = rule.map(|rule| &rule["AttributeName"]);
+    let mut current = Value::Null;
+    if job.before.is_some() || job.may_exist {
+        let input = json!({ "TableName": name });
+        let mut response = job.call("dynamodb", "DescribeTimeToLive", input).await?;
+        current = response.remove("TimeToLiveDescription").unwrap_or_default();
+    }
+    let is_enabled = text(&current["TimeToLiveStatus"]).starts_with("ENABL");
+    let current = is_enabled.then(|| &current["AttributeName"]);
+    if current == wanted {
+        return Ok(());
+    }
+    for (attribute, is_enabled) in [(current, false), (wanted, true)] {
+        if let Some(attribute) = attribute {
+            let rule = json!({ "Enabled": is_enabled, "AttributeName": attribute });
+            let input = json!({ "TableName": name, "TimeToLiveSpecification": rule });
+            job.call("dynamodb", "UpdateTimeToLive", input).await?;
+        }
+    }
+    Ok(())
 }
 
 async fn active_table(job: &Job<'_>, name: &str) -> Result<Map<String, Value>, Failure> {
@@ -208,152 +189,152 @@ async fn active_table(job: &Job<'_>, name: &str) -> Result<Map<String, Value>, F
     ))
 }
 
+/// Reads a table, and changes what differs from the desired state.
 pub(super) async fn update_table(job: &Job<'_>) -> Result<Physical, Failure> {
     let name = job.id();
-    let input = table_input(job, name);
-    let of_table = [
-        "BillingMode",
-        "DeletionProtectionEnabled",
-        "OnDemandThroughput",
-        "ProvisionedThroughput",
-        "SSESpecification",
-        "StreamSpecification",
-        "TableClass",
-    ];
-    for property in of_table
-        .into_iter()
-        .filter(|property| job.changed.contains(*property))
+    let current = Value::Object(active_table(job, name).await?);
+    let desired = Value::Object(table_input(job, name));
+    let (deletions, creations) = index_changes(job, &current, &desired)?;
+    let changes = deletions.into_iter();
+    let changes = changes.chain(capacity_change(job, &current, &desired));
+    let changes = changes.chain(creations);
+    for mut change in changes
+        .chain(setting_changes(job, &current, &desired))
+        .collect::<Vec<_>>()
     {
-        if property == "StreamSpecification" && input.contains_key(property) {
-            // The records of a stream keep their form, so the table gets a new stream.
-            let off = json!({ "TableName": name, property: { "StreamEnabled": false } });
-            if job.call("dynamodb", "UpdateTable", off).await.is_ok() {
-                active_table(job, name).await?;
-            }
-        }
-        let mut change = json!({ "TableName": name });
-        match input.get(property) {
-            Some(value) => change[property] = value.clone(),
-            None if property == "StreamSpecification" => {
-                change[property] = json!({ "StreamEnabled": false })
-            }
-            None => continue,
-        }
-        // Both belong together.
-        if property == "BillingMode"
-            && let Some(throughput) = input.get("ProvisionedThroughput")
-        {
-            change["ProvisionedThroughput"] = throughput.clone();
-        }
+        change["TableName"] = name.into();
         job.call("dynamodb", "UpdateTable", change).await?;
         active_table(job, name).await?;
-    }
-    if job.changed.contains("GlobalSecondaryIndexes") {
-        update_indexes(job, name, &input).await?;
     }
     table_settings(job, name).await
 }
 
-/// Makes and deletes indexes, one at a time, as the service asks for.
-async fn update_indexes(
+/// Returns the changes of settings, one for each call.
+fn setting_changes(job: &Job<'_>, current: &Value, desired: &Value) -> Vec<Value> {
+    let mut changes = Vec::new();
+    let is_protected = desired["DeletionProtectionEnabled"] == true;
+    let is_changed = ["DeletionProtectionEnabled", "Replicas"]
+        .iter()
+        .any(|name| job.changed.contains(*name));
+    if is_changed && is_protected != (current["DeletionProtectionEnabled"] == true) {
+        changes.push(json!({ "DeletionProtectionEnabled": is_protected }));
+    }
+    let class = current["TableClassSummary"]["TableClass"].as_str();
+    if desired["TableClass"]
+        .as_str()
+        .is_some_and(|wanted| wanted != class.unwrap_or("STANDARD"))
+    {
+        changes.push(json!({ "TableClass": desired["TableClass"] }));
+    }
+    let is_encrypted = desired["SSESpecification"]["Enabled"] == true;
+    if job.changed.contains("SSESpecification")
+        && is_encrypted != (current["SSEDescription"]["Status"] == "ENABLED")
+    {
+        changes.push(json!({ "SSESpecification": { "Enabled": is_encrypted } }));
+    }
+    if job.changed.contains("OnDemandThroughput") && desired["BillingMode"] == "PAY_PER_REQUEST" {
+        changes.push(json!({ "OnDemandThroughput": desired["OnDemandThroughput"] }));
+    }
+    let view = |table: &Value| {
+        let stream = &table["StreamSpecification"];
+        (stream["StreamEnabled"] == true).then(|| stream["StreamViewType"].clone())
+    };
+    // The records of a stream keep their form, so another view needs a new stream.
+    if job.changed.contains("StreamSpecification") && view(current) != view(desired) {
+        changes.extend(
+            view(current).map(|_| json!({ "StreamSpecification": { "StreamEnabled": false } })),
+        );
+        changes.extend(
+            view(desired).map(|_| json!({ "StreamSpecification": desired["StreamSpecification"] })),
+        );
+    }
+    changes
+}
+
+/// Returns the global indexes of a table.
+fn indexes(table: &Value) -> &[Value] {
+    let all = table["GlobalSecondaryIndexes"].as_array();
+    all.map_or(&[], Vec::as_slice)
+}
+
+fn same_index<'t>(table: &'t Value, index: &Value) -> Option<&'t Value> {
+    let mut all = indexes(table).iter();
+    all.find(|other| other["IndexName"] == index["IndexName"])
+}
+
+/// Returns the change of the billing mode and of the capacities, which the service takes together.
+fn capacity_change(job: &Job<'_>, current: &Value, desired: &Value) -> Option<Value> {
+    let mut change = Map::new();
+    let mode = desired["BillingMode"].as_str().unwrap_or("PROVISIONED");
+    let old_mode = current["BillingModeSummary"]["BillingMode"].as_str();
+    if job.changed.contains("BillingMode") && mode != old_mode.unwrap_or("PROVISIONED") {
+        change.insert("BillingMode".to_owned(), mode.into());
+    }
+    let is_new_mode = !change.is_empty();
+    let differs = |old: &Value, new: &Value| {
+        let (old, new) = (&old["ProvisionedThroughput"], &new["ProvisionedThroughput"]);
+        let is_other = NUMBERS[..2].iter().any(|name| old[name] != new[name]);
+        mode == "PROVISIONED" && !new.is_null() && (is_new_mode || is_other)
+    };
+    if differs(current, desired) {
+        let throughput = desired["ProvisionedThroughput"].clone();
+        change.insert("ProvisionedThroughput".to_owned(), throughput);
+    }
+    let update = |new: &Value| {
+        same_index(current, new).filter(|old| differs(old, new))?;
+        Some(
+            json!({ "Update": { "IndexName": new["IndexName"], "ProvisionedThroughput": new["ProvisionedThroughput"] } }),
+        )
+    };
+    let updates: Vec<Value> = indexes(desired).iter().filter_map(update).collect();
+    if !updates.is_empty() {
+        change.insert("GlobalSecondaryIndexUpdates".to_owned(), updates.into());
+    }
+    (!change.is_empty()).then(|| change.into())
+}
+
+/// Returns the deletions and the creations of indexes, one for each call.
+///
+/// # Errors
+/// An index has other keys or another projection, which the service cannot change.
+fn index_changes(
     job: &Job<'_>,
-    name: &str,
-    input: &Map<String, Value>,
-) -> Result<(), Failure> {
-    let items = |members: &Map<String, Value>| {
-        let found = members
-            .get("GlobalSecondaryIndexes")
-            .and_then(Value::as_array);
-        found.cloned().unwrap_or_default()
+    current: &Value,
+    desired: &Value,
+) -> Result<(Vec<Value>, Vec<Value>), Failure> {
+    let (mut deletions, mut creations) = (Vec::new(), Vec::new());
+    if !job.changed.contains("GlobalSecondaryIndexes") {
+        return Ok((deletions, creations));
+    }
+    let layout = |index: &Value| {
+        let others = index["Projection"]["NonKeyAttributes"].as_array();
+        let others: BTreeSet<String> = others.into_iter().flatten().map(text).collect();
+        json!([
+            index["KeySchema"],
+            index["Projection"]["ProjectionType"],
+            others
+        ])
     };
-    let index_name = |index: &Value| index.get("IndexName").map(text).unwrap_or_default();
-    let (wanted, existing) = (items(input), items(&active_table(job, name).await?));
-    let has =
-        |all: &[Value], one: &Value| all.iter().any(|other| index_name(other) == index_name(one));
-    let removed = existing.iter().filter(|index| !has(&wanted, index));
-    let removed = removed.map(|index| json!({ "Delete": { "IndexName": index_name(index) } }));
-    let new = wanted.iter().filter(|index| !has(&existing, index));
-    let new = new.map(|index| json!({ "Create": index }));
-    for update in removed.chain(new).collect::<Vec<_>>() {
-        let change = json!({ "TableName": name, "AttributeDefinitions": input.get("AttributeDefinitions"), "GlobalSecondaryIndexUpdates": [update] });
-        job.call("dynamodb", "UpdateTable", change).await?;
-        active_table(job, name).await?;
+    for old in indexes(current)
+        .iter()
+        .filter(|old| same_index(desired, old).is_none())
+    {
+        let update = json!({ "Delete": { "IndexName": old["IndexName"] } });
+        deletions.push(json!({ "GlobalSecondaryIndexUpdates": [update] }));
     }
-    Ok(())
-}
-
-async fn stream(job: &Job<'_>) -> Result<Physical, Failure> {
-    let name = match job.before {
-        Some(before) => before.id.clone(),
-        None => job.name("Name", 128),
-    };
-    let shards = job
-        .text("ShardCount")
-        .and_then(|text| text.parse::<u64>().ok());
-    match job.before {
-        None => {
-            let mut input = json!({ "StreamName": name });
-            match (shards, job.property("StreamModeDetails")) {
-                (None, Some(mode)) => input["StreamModeDetails"] = mode.clone(),
-                (shards, _) => input["ShardCount"] = shards.unwrap_or(1).into(),
-            }
-            match job.call("kinesis", "CreateStream", input).await {
-                Err(failure) if failure.is_taken() && job.is_own("Name") => {}
-                made => drop(made?),
+    for new in indexes(desired) {
+        match same_index(current, new) {
+            None => creations.push(json!({
+                "AttributeDefinitions": desired["AttributeDefinitions"],
+                "GlobalSecondaryIndexUpdates": [{ "Create": new }],
+            })),
+            // An earlier release has ignored such changes, and a rollback must succeed.
+            Some(old) if layout(old) == layout(new) || job.stack.is_rollback => {}
+            Some(_) => {
+                let text = "Cannot update GSI's properties other than Provisioned Throughput and Contributor Insights Specification. You can create a new GSI with a different name.";
+                return Err(Failure::new("InvalidRequest", text, 400));
             }
         }
-        Some(_) if job.changed.contains("ShardCount") => {
-            let input = json!({ "StreamName": name, "TargetShardCount": shards, "ScalingType": "UNIFORM_SCALING" });
-            job.call("kinesis", "UpdateShardCount", input).await?;
-        }
-        Some(_) => {}
     }
-    job.note(&physical(name.as_str(), Value::Null, Value::Null));
-    for _ in 0..LOOKS_MAX {
-        let answer = job
-            .call(
-                "kinesis",
-                "DescribeStreamSummary",
-                json!({ "StreamName": name }),
-            )
-            .await?;
-        let summary = answer
-            .get("StreamDescriptionSummary")
-            .and_then(Value::as_object);
-        let summary = summary.cloned().unwrap_or_default();
-        if member(&summary, "StreamStatus") == "ACTIVE" {
-            let hours = job
-                .text("RetentionPeriodHours")
-                .and_then(|text| text.parse::<u64>().ok());
-            if let Some(hours) = hours.filter(|hours| *hours > 24) {
-                let input = json!({ "StreamName": name, "RetentionPeriodHours": hours });
-                job.call("kinesis", "IncreaseStreamRetentionPeriod", input)
-                    .await?;
-            }
-            return Ok(physical(
-                name,
-                json!({ "Arn": member(&summary, "StreamARN") }),
-                Value::Null,
-            ));
-        }
-        job.cx.platform.wait(LOOK_EVERY).await;
-    }
-    Err(Failure::new(
-        "NotStabilized",
-        format!("The stream {name} is not ready in time."),
-        400,
-    ))
-}
-
-async fn consumer(job: &Job<'_>) -> Result<Physical, Failure> {
-    let input = Value::Object(job.properties.clone());
-    let answer = job.call("kinesis", "RegisterStreamConsumer", input).await?;
-    let found = answer.get("Consumer").cloned().unwrap_or_default();
-    let mut attributes = found.clone();
-    attributes["StreamARN"] = job.text("StreamARN").into();
-    Ok(physical(
-        found.get("ConsumerARN").map(text).unwrap_or_default(),
-        attributes,
-        Value::Null,
-    ))
+    Ok((deletions, creations))
 }

@@ -1,0 +1,201 @@
+//! The last phase of an operation: the deletion of replaced resources, and of those that the
+//! template no longer has.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Mutex;
+
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
+use hearth_kit::{Error, Failure};
+use serde_json::Map;
+
+use crate::documents::{Kind, Physical, Resource};
+use crate::run::{CONCURRENT_MAX, Failures, Run, Step, reason};
+use crate::scope::Scope;
+use crate::steps::{Removal, removable};
+use crate::template::Template;
+use crate::types::{Job, Types};
+use crate::{nested, ownership};
+
+impl Run<'_> {
+    /// Deletes what the template does not have, and what was replaced. Returns those that failed.
+    pub(crate) async fn clean_up(&self) -> Result<Failures, Error> {
+        let kept: BTreeSet<String> = match self.dependencies() {
+            Ok(dependencies) => dependencies.into_keys().collect(),
+            Err(error) => return Ok(vec![(String::new(), reason(error))]),
+        };
+        self.refresh_policies(&kept).await?;
+        for id in self.live(nested::TYPE, &kept).iter().map(|one| &one.id) {
+            nested::clean_up(self.cx, id).await?;
+        }
+        let (mut busy, mut failures) = (BTreeSet::new(), Failures::new());
+        let mut steps: FuturesUnordered<Step<'_>> = FuturesUnordered::new();
+        loop {
+            let room = CONCURRENT_MAX.saturating_sub(steps.len());
+            let next = removable(&self.resources(), &kept, &busy);
+            for removal in next.into_iter().take(room) {
+                let (name, kept) = (removal.name().to_owned(), &kept);
+                busy.insert(name.clone());
+                steps.push(Box::pin(async move {
+                    match self.remove(&removal, kept).await {
+                        Ok(failure) => (name, Ok(()), failure),
+                        Err(error) => (name, Err(error), None),
+                    }
+                }));
+            }
+            let Some((name, stored, failure)) = steps.next().await else {
+                return Ok(failures);
+            };
+            stored?;
+            match failure {
+                // A resource that is still there keeps those that it depends on.
+                Some(reason) => failures.push((name, reason)),
+                None => drop(busy.remove(&name)),
+            }
+        }
+    }
+
+    /// Evaluates the conditional deletion policies of the resources that leave the stack. Earlier
+    /// releases stored `Delete` for all of them.
+    async fn refresh_policies(&self, kept: &BTreeSet<String>) -> Result<(), Error> {
+        if self.operation.is_rollback || self.resources().keys().all(|name| kept.contains(name)) {
+            return Ok(());
+        }
+        let definition = &self.stack.current;
+        let template = Template::of(self.cx, self.stack, definition).await?;
+        let physical = BTreeMap::new();
+        let scope = Scope {
+            template: &template,
+            definition,
+            ..self.scope(&physical, false)
+        };
+        for declared in template.resources().filter(|one| !kept.contains(one.name)) {
+            let policy = declared.policy("DeletionPolicy", &scope);
+            if let Some(resource) = self.resources().get_mut(declared.name)
+                && resource.on_delete == "Delete"
+                && let Ok(policy) = policy
+            {
+                resource.on_delete = policy;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the physical resources of a type that stay in the stack.
+    fn live(&self, kind: &str, kept: &BTreeSet<String>) -> Vec<Physical> {
+        let resources = self.resources();
+        let all = resources.iter();
+        let live = all.filter(|(name, one)| one.kind == kind && kept.contains(*name));
+        live.filter_map(|(_, one)| one.physical.clone()).collect()
+    }
+
+    /// Whether a policy lets this operation delete a resource. An unknown policy does not.
+    fn may_delete(&self, name: &str, policy: &str) -> bool {
+        let operation = self.operation;
+        let is_permitted = match policy {
+            "" | "Delete" | "Snapshot" => true,
+            // The resources that a rollback removes were created by the same operation.
+            "RetainExceptOnCreate" => operation.is_rollback && operation.kind != Kind::Delete,
+            _ => false,
+        };
+        // An import that fails leaves its resources as they were.
+        is_permitted
+            && !operation.target.imports.contains_key(name)
+            && !operation.skipped.iter().any(|one| one == name)
+    }
+
+    /// Removes a resource, or its replaced physical resource. Returns the reason of a failure.
+    async fn remove(
+        &self,
+        removal: &Removal,
+        kept: &BTreeSet<String>,
+    ) -> Result<Option<String>, Error> {
+        let name = removal.name();
+        let Some(mut resource) = self.resources().get(name).cloned() else {
+            return Ok(None);
+        };
+        if let Some(replaced) = resource.replaced.clone() {
+            // The events have the id of the replaced resource, and not that of the new one.
+            let shown = Resource {
+                physical: Some(replaced),
+                ..resource.clone()
+            };
+            if self.may_delete(name, &resource.on_replace) {
+                let about = ("DELETE_IN_PROGRESS", None);
+                self.event(name, &shown, about).await?;
+                if let Err(failure) = self.delete(name, &shown, kept).await {
+                    return self.fail_deletion(name, resource, &failure).await;
+                }
+                self.event(name, &shown, ("DELETE_COMPLETE", None)).await?;
+            } else {
+                self.event(name, &shown, ("DELETE_SKIPPED", None)).await?;
+            }
+            resource.replaced = None;
+            self.note(name, resource.clone()).await?;
+        }
+        if matches!(removal, Removal::Replaced(_)) {
+            return Ok(None);
+        }
+        let mut status = "DELETE_SKIPPED";
+        if self.may_delete(name, &resource.on_delete) {
+            let about = ("DELETE_IN_PROGRESS", None);
+            self.store(name, &mut resource, about).await?;
+            if let Err(failure) = self.delete(name, &resource, kept).await {
+                return self.fail_deletion(name, resource, &failure).await;
+            }
+            status = "DELETE_COMPLETE";
+        }
+        self.event(name, &resource, (status, None)).await?;
+        let mut plan = self.cx.plan();
+        plan.remove::<Resource>(&format!("{}/{name}", self.stack.unique()));
+        self.cx.commit(plan).await?;
+        self.resources().remove(name);
+        Ok(None)
+    }
+
+    async fn fail_deletion(
+        &self,
+        name: &str,
+        mut resource: Resource,
+        failure: &Failure,
+    ) -> Result<Option<String>, Error> {
+        let reason = Some(self.reason(failure));
+        let about = ("DELETE_FAILED", reason.clone());
+        self.store(name, &mut resource, about).await?;
+        Ok(reason)
+    }
+
+    /// Deletes a physical resource, except for the parts that a remaining resource owns.
+    async fn delete(
+        &self,
+        name: &str,
+        resource: &Resource,
+        kept: &BTreeSet<String>,
+    ) -> Result<(), Failure> {
+        let Some(kind) = Types::all().get(&resource.kind) else {
+            return Ok(());
+        };
+        let live = self.live(&resource.kind, kept);
+        let left = resource.physical.clone().and_then(|physical| {
+            let mut others = live.iter();
+            others.try_fold(physical, |own, other| ownership::without(kind, own, other))
+        });
+        let Some(physical) = left else {
+            return Ok(());
+        };
+        let job = Job {
+            cx: self.cx,
+            stack: &self.facts,
+            logical_id: name,
+            kind: &resource.kind,
+            token: &resource.token,
+            given: Map::new(),
+            properties: Map::new(),
+            changed: BTreeSet::new(),
+            before: Some(&physical),
+            may_exist: false,
+            begun: Mutex::default(),
+        };
+        self.attempt(&job, kind.delete).await
+    }
+}

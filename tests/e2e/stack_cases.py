@@ -1,0 +1,577 @@
+"""The cases of `test_stack_updates.py`: for each resource type its smallest properties, values for the others, and the calls that read it."""
+
+import dataclasses
+import json
+
+import botocore.exceptions
+
+ACCOUNT = "000000000000"
+
+
+@dataclasses.dataclass
+class Case:
+    """`values` has one or two values for each property. `read(api, id, support)` returns what the service reports."""
+
+    kind: str
+    base: dict
+    read: callable
+    values: dict
+    # The resources that each resource under test needs for itself, by logical id.
+    support: dict = dataclasses.field(default_factory=dict)
+    # Other base properties while one property is tested.
+    needs: dict = dataclasses.field(default_factory=dict)
+    # Properties with which an update fails after it has changed the others. The default is an invalid tag.
+    poison: dict = None
+    # The properties that are not exercised: {reason: names}.
+    skipped: dict = dataclasses.field(default_factory=dict)
+    # The functions that store data in a resource, and that return whether it is still there.
+    data: tuple = None
+
+
+def ref(name):
+    return {"Ref": name}
+
+
+def att(name, attribute="Arn"):
+    return {"Fn::GetAtt": [name, attribute]}
+
+
+def unique(suffix):
+    """A name that only one resource under test has. The test replaces `@`."""
+    return {"Fn::Sub": "${AWS::StackName}-@-" + suffix}
+
+
+def shared(name):
+    """An output of `SHARED`."""
+    return {"Fn::ImportValue": name}
+
+
+def resource(kind, **properties):
+    return {"Type": f"AWS::{kind}", "Properties": properties}
+
+
+def optional(call, **members):
+    """The response of a call, or None if there is no such setting."""
+    try:
+        return call(**members)
+    except botocore.exceptions.ClientError as error:
+        if any(part in error.response["Error"]["Code"] for part in ("NotFound", "NoSuch")):
+            return None
+        raise
+
+
+def allow(action, **more):
+    return {"Version": "2012-10-17", "Statement": [{"Effect": "Allow", "Action": action, "Resource": "*", **more}]}
+
+
+def trust(*services):
+    principal = {"Service": [f"{service}.amazonaws.com" for service in services]}
+    return {"Version": "2012-10-17", "Statement": [{"Effect": "Allow", "Action": "sts:AssumeRole", "Principal": principal}]}
+
+
+def function(code="1", **more):
+    properties = {"Runtime": "python3.11", "Handler": "index.handler", "Role": shared("Role1"), "Code": {"ZipFile": f"handler = {code}"}}
+    return resource("Lambda::Function", **{**properties, **more})
+
+
+def both(name):
+    return shared(f"{name}1"), shared(f"{name}2")
+
+
+def each(name, build):
+    return tuple(build(value) for value in both(name))
+
+
+def shared_template():
+    """Two of each resource that the cases refer to and do not change."""
+    services = ("lambda", "events", "apigateway", "scheduler", "pipes", "logs", "firehose", "sns")
+    role = resource("IAM::Role", AssumeRolePolicyDocument=trust(*services), Policies=[{"PolicyName": "all", "PolicyDocument": allow("*")}])
+    profile = f"arn:aws:signer:us-east-1:{ACCOUNT}:/signing-profiles/p/abcdefghij"
+    resources, outputs = {}, {}
+    for n in "12":
+        for name, declared, value in [
+            ("Role", role, att), ("Queue", resource("SQS::Queue"), att), ("Topic", resource("SNS::Topic"), ref),
+            ("Key", resource("KMS::Key"), att), ("Bucket", resource("S3::Bucket"), ref), ("Logs", resource("Logs::LogGroup"), att),
+            ("Policy", resource("IAM::ManagedPolicy", PolicyDocument=allow("sqs:*")), ref), ("Group", resource("IAM::Group"), ref),
+            ("Function", function(Role=att("Role1")), att), ("Bus", resource("Events::EventBus", Name=f"shared{n}"), ref),
+            ("Signing", resource("Lambda::CodeSigningConfig", AllowedPublishers={"SigningProfileVersionArns": [profile]}), ref),
+            ("Pool", resource("Cognito::UserPool"), att),
+        ]:
+            resources[name + n] = declared
+            outputs[name + n] = {"Value": value(name + n), "Export": {"Name": name + n}}
+        resources[f"Invoke{n}"] = resource("Lambda::Permission", FunctionName=ref(f"Function{n}"), Action="lambda:InvokeFunction", Principal="*")
+    return {"Resources": resources, "Outputs": outputs}
+
+
+TAG_MAPS = ({"a": "1", "b": "1"}, {"b": "2", "c": "2"})
+TAGS = tuple([{"Key": key, "Value": value} for key, value in tags.items()] for tags in TAG_MAPS)
+TEXTS, NAMES, ON = ("one", "two"), (unique("one"), unique("two")), (True, False)
+PARENT = "names the parent, and a change replaces the resource as a new logical id does"
+INPUT = "directs a call, and is no state that the service reports"
+MISSING = "the service does not have the feature"
+
+
+def uri(arn):
+    return {"Fn::Sub": ["arn:aws:apigateway:us-east-1:lambda:path/2015-03-31/functions/${F}/invocations", {"F": arn}]}
+
+
+def read_function(api, id, _):
+    calls = api("lambda")
+    found = calls.get_function(FunctionName=id)
+    others = (calls.get_function_recursion_config, calls.get_runtime_management_config, calls.get_function_code_signing_config)
+    return [{**found, "Code": None}, *(optional(call, FunctionName=id) for call in others)]
+
+
+def read_mapping(api, id, _):
+    found = api("lambda").get_event_source_mapping(UUID=id)
+    return found, api("lambda").list_tags(Resource=found["EventSourceMappingArn"])
+
+
+def read_alias(api, id, support):
+    name = id.rsplit(":", 1)[1]
+    provisioned = optional(api("lambda").get_provisioned_concurrency_config, FunctionName=support["F"], Qualifier=name)
+    return api("lambda").get_alias(FunctionName=support["F"], Name=name), provisioned and provisioned["RequestedProvisionedConcurrentExecutions"]
+
+
+def filters(value):
+    return {"Filters": [{"Pattern": json.dumps({"body": [value]})}]}
+
+
+STREAM = {"EventSourceArn": att("S"), "StartingPosition": "LATEST"}
+OF_STREAMS = {
+    "BisectBatchOnFunctionError": ON, "DestinationConfig": each("Queue", lambda arn: {"OnFailure": {"Destination": arn}}),
+    "MaximumRecordAgeInSeconds": (60, 120), "MaximumRetryAttempts": (1, 2), "ParallelizationFactor": (2, 3),
+    "TumblingWindowInSeconds": (10, 20), "StartingPosition": ("TRIM_HORIZON",),
+}
+LAMBDA = [
+    Case("Lambda::Function", function()["Properties"], read_function, {
+        "Architectures": (["arm64"],), "Code": ({"ZipFile": "handler = 2"},), "CodeSigningConfigArn": both("Signing"),
+        "DeadLetterConfig": each("Queue", lambda arn: {"TargetArn": arn}), "Description": TEXTS,
+        "DurableConfig": ({"ExecutionTimeout": 60}, {"ExecutionTimeout": 90}),
+        "Environment": tuple({"Variables": {key * 2: value for key, value in tags.items()}} for tags in TAG_MAPS),
+        "EphemeralStorage": ({"Size": 600}, {"Size": 700}), "FunctionName": NAMES, "Handler": ("index.other",), "KmsKeyArn": both("Key"),
+        "LoggingConfig": ({"LogFormat": "JSON", "ApplicationLogLevel": "WARN"}, {"LogGroup": "/other"}), "MemorySize": (256, "512"),
+        "RecursiveLoop": ("Allow",), "ReservedConcurrentExecutions": (1, 0), "Role": (shared("Role2"),),
+        "RuntimeManagementConfig": ({"UpdateRuntimeOn": "FunctionUpdate"},), "Tags": TAGS,
+        "TenancyConfig": ({"TenantIsolationMode": "PER_TENANT"},), "Timeout": (5, 6), "TracingConfig": ({"Mode": "Active"},),
+    }, skipped={
+        "needs another runtime, an image or a registry": "ImageConfig PackageType Runtime SnapStart",
+        "needs a capacity provider, a network or a file system": "CapacityProviderConfig FileSystemConfigs VpcConfig",
+        "has a test of its own in test_stack_safety.py": "Layers", MISSING: "AcceleratorConfig RuntimeConfig",
+    }),
+    Case("Lambda::EventSourceMapping", {"FunctionName": shared("Function1"), "EventSourceArn": att("Q")}, read_mapping, {
+        "BatchSize": (5, 6), "Enabled": (False, True), "FilterCriteria": (filters("a"), filters("b")), "FunctionName": (shared("Function2"),),
+        "FunctionResponseTypes": (["ReportBatchItemFailures"],), "KmsKeyArn": both("Key"), "MaximumBatchingWindowInSeconds": (1, 2),
+        "MetricsConfig": ({"Metrics": ["EventCount"]},), "ScalingConfig": ({"MaximumConcurrency": 2}, {"MaximumConcurrency": 3}), "Tags": TAGS,
+        **{name: values for name, values in OF_STREAMS.items() if name != "StartingPosition"},
+    }, support={"Q": resource("SQS::Queue"), "S": resource("Kinesis::Stream", ShardCount=1)}, needs=dict.fromkeys(OF_STREAMS, STREAM), skipped={
+        "needs a broker": "AmazonManagedKafkaEventSourceConfig DocumentDBEventSourceConfig LoggingConfig ProvisionedPollerConfig "
+                          "SelfManagedEventSource SelfManagedKafkaEventSourceConfig SourceAccessConfigurations",
+        "the replacement conflicts with the old mapping, as on AWS": "StartingPosition StartingPositionTimestamp", PARENT: "EventSourceArn",
+    }),
+    Case("Lambda::Alias", {"FunctionName": ref("F"), "Name": "live", "FunctionVersion": att("V", "Version")}, read_alias, {
+        "Description": TEXTS, "FunctionVersion": ("$LATEST",), "Name": TEXTS,
+    }, support={"F": function(), "V": resource("Lambda::Version", FunctionName=ref("F"))},
+        poison={"ProvisionedConcurrencyConfig": {"ProvisionedConcurrentExecutions": 0}},
+        skipped={PARENT: "FunctionName", "has a test of its own in test_stack_safety.py": "ProvisionedConcurrencyConfig RoutingConfig"}),
+    Case("Lambda::Permission", {"FunctionName": ref("F"), "Action": "lambda:InvokeFunction", "Principal": "sns.amazonaws.com"},
+         lambda api, _, support: api("lambda").get_policy(FunctionName=support["F"]), {
+        "Action": ("lambda:GetFunction",), "EventSourceToken": TEXTS, "FunctionUrlAuthType": ("NONE", "AWS_IAM"), "InvokedViaFunctionUrl": (True,),
+        "Principal": ("s3.amazonaws.com",), "PrincipalOrgID": ("o-1234567890",), "SourceAccount": (ACCOUNT,), "SourceArn": both("Topic"),
+    }, support={"F": function()}, needs={"FunctionUrlAuthType": {"Action": "lambda:InvokeFunctionUrl", "Principal": ACCOUNT}},
+        skipped={PARENT: "FunctionName"}),
+    Case("Lambda::Url", {"TargetFunctionArn": att("F"), "AuthType": "AWS_IAM"},
+         lambda api, id, _: {**api("lambda").get_function_url_config(FunctionName=id), "FunctionUrl": None}, {
+        "AuthType": ("NONE",), "Cors": ({"AllowOrigins": ["*"], "MaxAge": 5}, {"AllowMethods": ["GET"]}), "InvokeMode": ("RESPONSE_STREAM",),
+    }, support={"F": function()}, skipped={PARENT: "Qualifier TargetFunctionArn"}),
+    Case("Lambda::EventInvokeConfig", {"FunctionName": ref("F"), "Qualifier": "$LATEST"},
+         lambda api, _, support: api("lambda").get_function_event_invoke_config(FunctionName=support["F"]), {
+        "DestinationConfig": ({"OnFailure": {"Destination": shared("Queue1")}}, {"OnSuccess": {"Destination": shared("Queue2")}}),
+        "MaximumEventAgeInSeconds": (60, 70), "MaximumRetryAttempts": (0, 1),
+    }, support={"F": function()}, skipped={PARENT: "FunctionName Qualifier"}),
+]
+
+
+def read_table(api, id, _):
+    calls = api("dynamodb")
+    table = calls.describe_table(TableName=id)["Table"]
+    mode = table.pop("BillingModeSummary", {}).get("BillingMode", "PROVISIONED")
+    kind = table.pop("TableClassSummary", {}).get("TableClass", "STANDARD")
+    expiry = calls.describe_time_to_live(TableName=id)["TimeToLiveDescription"]
+    limits = {name: limit for name, limit in table.pop("OnDemandThroughput", {}).items() if limit != -1}
+    # DynamoDB reports the last stream and the old definitions of attributes after they are out of use.
+    for name in ("AttributeDefinitions", "LatestStreamArn", "LatestStreamLabel", "TableId", "ItemCount", "TableSizeBytes", "WarmThroughput"):
+        table.pop(name, None)
+    is_encrypted = table.pop("SSEDescription", {}).get("Status") == "ENABLED"
+    tags = calls.list_tags_of_resource(ResourceArn=table["TableArn"])
+    return table, mode, kind, limits, is_encrypted, expiry["TimeToLiveStatus"] == "ENABLED" and expiry, tags
+
+
+def read_bucket(api, id, _):
+    calls = api("s3")
+    settings = "cors encryption lifecycle_configuration logging notification_configuration ownership_controls tagging website".split()
+    found = [optional(getattr(calls, f"get_bucket_{name}"), Bucket=id) for name in settings]
+    # Neither setting can be unset once it was enabled.
+    states = [call(Bucket=id).get("Status") == "Enabled" for call in (calls.get_bucket_versioning, calls.get_bucket_accelerate_configuration)]
+    lock = optional(calls.get_object_lock_configuration, Bucket=id)
+    return id, found, states, lock, optional(calls.get_public_access_block, Bucket=id)
+
+
+def read_queue(api, id, _):
+    attributes = api("sqs").get_queue_attributes(QueueUrl=id, AttributeNames=["All"])["Attributes"]
+    return {name: value for name, value in attributes.items() if not name.startswith("Approximate")}, api("sqs").list_queue_tags(QueueUrl=id)
+
+
+def read_topic(api, id, _):
+    calls = api("sns")
+    subscriptions = [(one["Protocol"], one["Endpoint"]) for one in calls.list_subscriptions_by_topic(TopicArn=id)["Subscriptions"]]
+    attributes = {**calls.get_topic_attributes(TopicArn=id)["Attributes"], "SubscriptionsDeleted": None}
+    return attributes, subscriptions, calls.list_tags_for_resource(ResourceArn=id)
+
+
+def key(name):
+    return [{"AttributeName": name, "KeyType": "HASH"}]
+
+
+def index(name):
+    return [{"IndexName": name, "KeySchema": key("id"), "Projection": {"ProjectionType": "KEYS_ONLY"}}]
+
+
+def capacity(units):
+    return {"ReadCapacityUnits": units, "WriteCapacityUnits": units}
+
+
+def lock(days):
+    return {"ObjectLockEnabled": "Enabled", "Rule": {"DefaultRetention": {"Mode": "GOVERNANCE", "Days": days}}}
+
+
+def for_account(action, arn):
+    return {"Version": "2012-10-17", "Statement": [{"Effect": "Allow", "Principal": {"AWS": ACCOUNT}, "Action": action, "Resource": arn}]}
+
+
+TABLE = {"KeySchema": key("id"), "AttributeDefinitions": [{"AttributeName": "id", "AttributeType": "S"}], "BillingMode": "PAY_PER_REQUEST"}
+ITEM, FIFO = {"id": {"S": "kept"}}, {"FifoQueue": True}
+DATA = [
+    Case("DynamoDB::Table", TABLE, read_table, {
+        "GlobalSecondaryIndexes": (index("one"), index("two")), "OnDemandThroughput": ({"MaxReadRequestUnits": 5}, {"MaxWriteRequestUnits": 6}),
+        "ProvisionedThroughput": (capacity(2), capacity("3")), "SSESpecification": ({"SSEEnabled": True},),
+        "StreamSpecification": ({"StreamViewType": "KEYS_ONLY"}, {"StreamViewType": "NEW_IMAGE"}), "TableClass": ("STANDARD_INFREQUENT_ACCESS",),
+        "TableName": NAMES, "Tags": TAGS, "TimeToLiveSpecification": tuple({"Enabled": True, "AttributeName": name} for name in TEXTS),
+    }, needs={"ProvisionedThroughput": {"BillingMode": "PROVISIONED", "ProvisionedThroughput": capacity(1)}}, skipped={
+        "changes only with another property, in test_stack_safety.py": "AttributeDefinitions BillingMode DeletionProtectionEnabled KeySchema",
+        MISSING: "PointInTimeRecoverySpecification",
+    }, data=(lambda api, id: api("dynamodb").put_item(TableName=id, Item=ITEM),
+             lambda api, id: "Item" in api("dynamodb").get_item(TableName=id, Key=ITEM))),
+    Case("Kinesis::Stream", {"ShardCount": 1}, lambda api, id, _: (
+        api("kinesis").describe_stream_summary(StreamName=id), api("kinesis").list_tags_for_stream(StreamName=id)), {
+        "DesiredShardLevelMetrics": (["IncomingBytes"], ["OutgoingBytes"]), "Name": NAMES, "RetentionPeriodHours": (48, 36), "ShardCount": (2,),
+        "StreamEncryption": each("Key", lambda arn: {"EncryptionType": "KMS", "KeyId": arn}), "Tags": TAGS,
+    }, skipped={"the number of shards depends on the stream's history": "StreamModeDetails"}),
+    Case("S3::Bucket", {}, read_bucket, {
+        "AccelerateConfiguration": ({"AccelerationStatus": "Enabled"},), "BucketName": NAMES,
+        "BucketEncryption": tuple({"ServerSideEncryptionConfiguration": [rule]} for rule in (
+            {"BucketKeyEnabled": True}, {"ServerSideEncryptionByDefault": {"SSEAlgorithm": "aws:kms"}})),
+        "CorsConfiguration": tuple({"CorsRules": [{"AllowedMethods": [method], "AllowedOrigins": ["*"]}]} for method in ("GET", "PUT")),
+        "LifecycleConfiguration": tuple({"Rules": [{"Id": "r", "Status": "Enabled", **rule}]} for rule in (
+            {"ExpirationInDays": 3, "Prefix": "p", "ObjectSizeGreaterThan": 5}, {"ExpiredObjectDeleteMarker": True})),
+        "LoggingConfiguration": each("Bucket", lambda name: {"DestinationBucketName": name}),
+        "NotificationConfiguration": ({"EventBridgeConfiguration": {"EventBridgeEnabled": True}},),
+        "ObjectLockConfiguration": (lock(1), lock(2)), "OwnershipControls": ({"Rules": [{"ObjectOwnership": "ObjectWriter"}]},),
+        "PublicAccessBlockConfiguration": ({"BlockPublicAcls": True}, {"BlockPublicPolicy": True}), "Tags": TAGS,
+        "VersioningConfiguration": ({"Status": "Enabled"}, {"Status": "Suspended"}),
+        "WebsiteConfiguration": ({"IndexDocument": "a.html", "ErrorDocument": "e.html"}, {"IndexDocument": "b.html"}),
+    }, needs={"ObjectLockConfiguration": {"ObjectLockEnabled": True}}, skipped={"cannot be disabled again": "ObjectLockEnabled"}),
+    Case("S3::BucketPolicy", {"Bucket": ref("B"), "PolicyDocument": for_account("s3:ListBucket", att("B"))},
+         lambda api, _, support: api("s3").get_bucket_policy(Bucket=support["B"]),
+         {"PolicyDocument": (for_account("s3:GetBucketTagging", att("B")),)}, support={"B": resource("S3::Bucket")}, skipped={PARENT: "Bucket"}),
+    Case("SQS::Queue", {}, read_queue, {
+        "ContentBasedDeduplication": ON, "DeduplicationScope": ("messageGroup",), "DelaySeconds": (1, "2"), "FifoQueue": (True,),
+        "FifoThroughputLimit": ("perMessageGroupId",), "KmsDataKeyReusePeriodSeconds": (60, 70), "KmsMasterKeyId": both("Key"),
+        "MaximumMessageSize": (2048, 4096), "MessageRetentionPeriod": (600, 700), "QueueName": NAMES, "ReceiveMessageWaitTimeSeconds": (1, 2),
+        "RedriveAllowPolicy": ({"redrivePermission": "denyAll"},), "SqsManagedSseEnabled": (False,), "Tags": TAGS, "VisibilityTimeout": (5, 6),
+        "RedrivePolicy": each("Queue", lambda arn: {"deadLetterTargetArn": arn, "maxReceiveCount": 3}),
+    }, needs={
+        "ContentBasedDeduplication": FIFO, "DeduplicationScope": FIFO, "FifoThroughputLimit": {**FIFO, "DeduplicationScope": "messageGroup"},
+        "KmsDataKeyReusePeriodSeconds": {"KmsMasterKeyId": shared("Key1")},
+        # On AWS too, a queue that loses the property gets this size, although a new one has 1 MiB.
+        "MaximumMessageSize": {"MaximumMessageSize": 262144},
+    }),
+    Case("SQS::QueuePolicy", {"Queues": [ref("Q")], "PolicyDocument": for_account("sqs:SendMessage", "*")},
+         lambda api, _, support: [read_queue(api, support[name], None)[0].get("Policy") for name in "QP"],
+         {"PolicyDocument": (for_account("sqs:ReceiveMessage", "*"),), "Queues": ([ref("Q"), ref("P")], [ref("P")])},
+         support={"Q": resource("SQS::Queue"), "P": resource("SQS::Queue")},
+         poison={"Queues": [ref("P"), ref("Q"), f"http://localhost/{ACCOUNT}/missing"]}),
+    Case("SNS::Topic", {}, read_topic, {
+        "ContentBasedDeduplication": ON, "DisplayName": TEXTS, "FifoThroughputScope": ("MessageGroup",), "FifoTopic": (True,),
+        "KmsMasterKeyId": both("Key"), "SignatureVersion": ("2",), "Tags": TAGS, "TopicName": NAMES, "TracingConfig": ("Active",),
+        "Subscription": each("Queue", lambda arn: [{"Protocol": "sqs", "Endpoint": arn}]),
+    }, needs=dict.fromkeys(["ContentBasedDeduplication", "FifoThroughputScope"], {"FifoTopic": True}),
+        skipped={MISSING: "ArchivePolicy DataProtectionPolicy"}),
+    Case("SNS::Subscription", {"TopicArn": ref("T"), "Protocol": "sqs", "Endpoint": shared("Queue1")},
+         lambda api, id, _: api("sns").get_subscription_attributes(SubscriptionArn=id), {
+        "Endpoint": (shared("Queue2"),), "FilterPolicy": ({"a": ["1"]}, {"b": ["2"]}), "FilterPolicyScope": ("MessageBody",),
+        "RawMessageDelivery": ON, "RedrivePolicy": each("Queue", lambda arn: {"deadLetterTargetArn": arn}),
+        "DeliveryPolicy": ({"healthyRetryPolicy": {"numRetries": 5, "minDelayTarget": 1, "maxDelayTarget": 2}},), "SubscriptionRoleArn": both("Role"),
+    }, support={"T": resource("SNS::Topic")}, needs={"FilterPolicyScope": {"FilterPolicy": {"a": ["1"]}}},
+        skipped={PARENT: "Protocol TopicArn", INPUT: "Region"}),
+    Case("SNS::TopicPolicy", {"Topics": [ref("T")], "PolicyDocument": for_account("sns:Publish", "*")},
+         lambda api, _, support: [read_topic(api, support[name], None)[0]["Policy"] for name in "TU"],
+         {"PolicyDocument": (for_account("sns:Subscribe", "*"),), "Topics": ([ref("T"), ref("U")], [ref("U")])},
+         support={"T": resource("SNS::Topic"), "U": resource("SNS::Topic")}),
+    Case("SSM::Parameter", {"Type": "String", "Value": "v"}, lambda api, id, _: (
+        {**api("ssm").describe_parameters(ParameterFilters=[{"Key": "Name", "Values": [id]}])["Parameters"][0], "Version": None},
+        api("ssm").get_parameter(Name=id)["Parameter"]["Value"], api("ssm").list_tags_for_resource(ResourceType="Parameter", ResourceId=id)), {
+        "AllowedPattern": ("v+", "v*"), "Description": TEXTS, "Name": NAMES, "Tags": TAG_MAPS, "Type": ("StringList",), "Value": TEXTS,
+    }, skipped={"an advanced parameter cannot become a standard one again": "Policies Tier", "needs an image of EC2": "DataType"}),
+    Case("SecretsManager::Secret", {"SecretString": "s"}, lambda api, id, _: (
+        {**api("secretsmanager").describe_secret(SecretId=id), "VersionIdsToStages": None, "ARN": None},
+        api("secretsmanager").get_secret_value(SecretId=id)["SecretString"]), {
+        "Description": TEXTS, "KmsKeyId": both("Key"), "Name": NAMES, "SecretString": TEXTS, "Tags": TAGS,
+    }, skipped={"the value is random": "GenerateSecretString"}),
+    Case("Logs::LogGroup", {}, lambda api, id, _: (
+        api("logs").describe_log_groups(logGroupNamePrefix=id)["logGroups"][0], api("logs").list_tags_log_group(logGroupName=id)), {
+        "LogGroupName": NAMES, "RetentionInDays": (1, 3), "Tags": TAGS,
+    }),
+    Case("ECR::Repository", {}, lambda api, id, _: (
+        found := api("ecr").describe_repositories(repositoryNames=[id])["repositories"][0],
+        api("ecr").list_tags_for_resource(resourceArn=found["repositoryArn"]), optional(api("ecr").get_repository_policy, repositoryName=id)), {
+        "ImageScanningConfiguration": ({"ScanOnPush": True},), "ImageTagMutability": ("IMMUTABLE",), "RepositoryName": NAMES, "Tags": TAGS,
+    }, skipped={INPUT: "EmptyOnDelete", "no case yet": "EncryptionConfiguration LifecyclePolicy RepositoryPolicyText"}),
+    Case("KMS::Key", {}, lambda api, id, _: (
+        api("kms").describe_key(KeyId=id), api("kms").get_key_rotation_status(KeyId=id), api("kms").list_resource_tags(KeyId=id)), {
+        "Description": TEXTS, "EnableKeyRotation": ON, "Enabled": (False, True), "RotationPeriodInDays": (100, 200), "Tags": TAGS,
+    }, needs={"RotationPeriodInDays": {"EnableKeyRotation": True}},
+        skipped={INPUT: "BypassPolicyLockoutSafetyCheck PendingWindowInDays", "the default policies differ in their ids": "KeyPolicy"}),
+]
+
+
+def read_rule(api, id, _):
+    bus, _, name = id.rpartition("|")
+    rule = api("events").describe_rule(Name=name, EventBusName=bus or "default")
+    targets = api("events").list_targets_by_rule(Rule=name, EventBusName=bus or "default")
+    return rule, targets, api("events").list_tags_for_resource(ResourceARN=rule["Arn"])
+
+
+def read_identity(noun):
+    def read(api, id, _):
+        call = lambda operation, **more: getattr(api("iam"), operation.format(noun.lower()))(**{f"{noun}Name": id}, **more)
+        inline = [call("get_{}_policy", PolicyName=name) for name in call("list_{}_policies")["PolicyNames"]]
+        groups = noun == "User" and [group["GroupName"] for group in call("list_groups_for_{}")["Groups"]]
+        return {**call("get_{}")[noun], f"{noun}Id": None}, inline, call("list_attached_{}_policies"), groups
+    return read
+
+
+def read_holders(api, _, support):
+    return [read_identity(noun)(api, support[noun[0]], None)[1:3] for noun in ("Role", "User", "Group")]
+
+
+def read_managed_policy(api, id, support):
+    policy = api("iam").get_policy(PolicyArn=id)["Policy"]
+    version = api("iam").get_policy_version(PolicyArn=id, VersionId=policy["DefaultVersionId"])["PolicyVersion"]
+    return id.split("/")[1:], policy.get("Description"), version["Document"], read_holders(api, id, support)
+
+
+def statement(action):
+    return {"Effect": "Allow", "Principal": {"AWS": ACCOUNT}, "Action": action, "Resource": att("B")}
+
+
+INLINE = tuple([{"PolicyName": name, "PolicyDocument": allow("sqs:*")}] for name in TEXTS)
+OF_IDENTITIES = {"ManagedPolicyArns": each("Policy", lambda arn: [arn]), "Policies": INLINE}
+HOLDERS = {"R": resource("IAM::Role", AssumeRolePolicyDocument=trust("lambda")), "U": resource("IAM::User"), "G": resource("IAM::Group")}
+GRANTS = {"Groups": ([ref("G")],), "Users": ([ref("U")],), "PolicyDocument": (allow("sns:*"),)}
+ACCESS = [
+    Case("IAM::Role", {"AssumeRolePolicyDocument": trust("lambda")}, read_identity("Role"), {
+        "AssumeRolePolicyDocument": (trust("events"),), "Description": TEXTS, "MaxSessionDuration": (4000, 5000), "Path": ("/a/", "/b/"),
+        "PermissionsBoundary": both("Policy"), "RoleName": NAMES, "Tags": TAGS, **OF_IDENTITIES,
+    }, skipped={MISSING: "MaxSigninSessionDuration"}),
+    Case("IAM::User", {}, read_identity("User"), {
+        "Groups": each("Group", lambda name: [name]), "PermissionsBoundary": both("Policy"), "Tags": TAGS, "UserName": NAMES, **OF_IDENTITIES}),
+    Case("IAM::Group", {}, read_identity("Group"), {"GroupName": NAMES, **OF_IDENTITIES}),
+    Case("IAM::Policy", {"PolicyName": "p", "PolicyDocument": allow("sqs:*"), "Roles": [ref("R")]}, read_holders,
+         {"PolicyName": TEXTS, "Roles": ([],), **GRANTS}, support=HOLDERS, poison={"Users": [ref("U"), "~missing"]}),
+    Case("IAM::RolePolicy", {"PolicyName": "p", "PolicyDocument": allow("sqs:*"), "RoleName": ref("R")}, read_holders,
+         {"PolicyName": TEXTS, "PolicyDocument": (allow("sns:*"),)}, support=HOLDERS, skipped={PARENT: "RoleName"}),
+    Case("IAM::ManagedPolicy", {"PolicyDocument": allow("sqs:*")}, read_managed_policy,
+         {"Description": TEXTS, "ManagedPolicyName": NAMES, "Path": ("/a/",), "Roles": ([ref("R")],), **GRANTS}, support=HOLDERS,
+         poison={"Users": [ref("U"), "~missing"]}),
+]
+
+
+def schedule_target(arn):
+    return {"Arn": arn, "RoleArn": shared("Role1")}
+
+
+EVENTS = [
+    Case("Events::Rule", {"EventPattern": {"source": ["a"]}}, read_rule, {
+        "Description": TEXTS, "EventBusName": both("Bus"), "EventPattern": ({"source": ["b"]},), "Name": NAMES, "RoleArn": both("Role"),
+        "ScheduleExpression": ("rate(1 day)", "rate(2 days)"), "State": ("DISABLED",), "Tags": TAGS,
+        "Targets": tuple([{"Id": name, "Arn": arn}] for name, arn in zip(TEXTS, both("Queue"))),
+    }),
+    Case("Events::EventBus", {"Name": unique("bus")}, lambda api, id, _: (
+        bus := api("events").describe_event_bus(Name=id), api("events").list_tags_for_resource(ResourceARN=bus["Arn"])), {
+        "DeadLetterConfig": each("Queue", lambda arn: {"Arn": arn}), "Description": TEXTS, "KmsKeyIdentifier": both("Key"),
+        "LogConfig": ({"Level": "INFO"},), "Name": NAMES, "Tags": TAGS,
+        "Policy": (for_account("events:PutEvents", {"Fn::Sub": f"arn:aws:events:us-east-1:{ACCOUNT}:event-bus/${{AWS::StackName}}-@-bus"}),),
+    }, skipped={MISSING: "EventSourceName"}),
+    Case("Events::EventBusPolicy", {"EventBusName": ref("B"), "StatementId": "s", "Statement": statement("events:PutEvents")},
+         lambda api, _, support: api("events").describe_event_bus(Name=support["B"]).get("Policy"),
+         {"Statement": (statement("events:PutRule"),), "StatementId": TEXTS}, support={"B": resource("Events::EventBus", Name=unique("bus"))},
+         skipped={PARENT: "EventBusName", "the older form of Statement": "Action Condition Principal"}),
+    Case("Events::Archive", {"SourceArn": att("B")}, lambda api, id, _: api("events").describe_archive(ArchiveName=id), {
+        "Description": TEXTS, "EventPattern": ({"source": ["a"]}, {"source": ["b"]}), "RetentionDays": (1, 2),
+    }, support={"B": resource("Events::EventBus", Name=unique("bus"))}, skipped={PARENT: "ArchiveName SourceArn", MISSING: "KmsKeyIdentifier"}),
+    Case("Scheduler::Schedule", {"ScheduleExpression": "rate(9 days)", "FlexibleTimeWindow": {"Mode": "OFF"}, "Target": schedule_target(shared("Queue1"))},
+         lambda api, id, _: api("scheduler").get_schedule(Name=id), {
+        "Description": TEXTS, "FlexibleTimeWindow": ({"Mode": "FLEXIBLE", "MaximumWindowInMinutes": 5},), "KmsKeyArn": both("Key"), "Name": NAMES,
+        "ScheduleExpression": ("rate(8 days)",), "ScheduleExpressionTimezone": ("Europe/Paris",), "State": ("DISABLED",),
+        "Target": (schedule_target(shared("Queue2")),), "EndDate": ("2099-01-01T00:00:00.000Z",), "StartDate": ("2098-01-01T00:00:00.000Z",),
+    }, skipped={PARENT: "GroupName"}),
+    Case("Pipes::Pipe", {"RoleArn": shared("Role1"), "Source": att("Q"), "Target": shared("Queue1")},
+         lambda api, id, _: {**api("pipes").describe_pipe(Name=id), "CurrentState": None, "StateReason": None}, {
+        "Description": TEXTS, "DesiredState": ("STOPPED",), "Enrichment": both("Function"), "Name": NAMES, "RoleArn": (shared("Role2"),),
+        "SourceParameters": ({"FilterCriteria": filters("a")}, {"SqsQueueParameters": {"BatchSize": 2}}), "Tags": TAG_MAPS,
+        "Target": (shared("Queue2"),), "TargetParameters": ({"InputTemplate": "a"}, {"InputTemplate": "b"}),
+    }, support={"Q": resource("SQS::Queue")}, skipped={PARENT: "Source", "no case yet": "EnrichmentParameters KmsKeyIdentifier LogConfiguration"}),
+]
+
+
+def rest(operation, member=None, **members):
+    """Reads a part of the REST API `A`."""
+    return lambda api, id, support: getattr(api("apigateway"), operation)(restApiId=support["A"], **({member: id} if member else {}), **members)
+
+
+def http(operation, member):
+    """Reads a part of the HTTP API `A`."""
+    return lambda api, id, support: getattr(api("apigatewayv2"), operation)(ApiId=support["A"], **{member: id})
+
+
+def read_method(api, _, support):
+    root = api("apigateway").get_rest_api(restApiId=support["A"])["rootResourceId"]
+    found = api("apigateway").get_method(restApiId=support["A"], resourceId=root, httpMethod="GET")
+    found.get("methodIntegration", {}).pop("cacheNamespace", None)
+    return found
+
+
+def read_rest_api(api, id, _):
+    found = api("apigateway").get_rest_api(restApiId=id)
+    tags = {name: value for name, value in found.get("tags", {}).items() if not name.startswith("aws:")}
+    paths = sorted(one["path"] for one in api("apigateway").get_resources(restApiId=id)["items"])
+    return {**found, "rootResourceId": None, "tags": tags}, paths
+
+
+def openapi(path):
+    operation = {"x-amazon-apigateway-integration": {"type": "http_proxy", "httpMethod": "GET", "uri": "http://127.0.0.1:1", "payloadFormatVersion": 1.0}}
+    return {"openapi": "3.0.1", "info": {"title": "api", "version": "1"}, "paths": {path: {"get": operation}}}
+
+
+def method_setting(path, method, **settings):
+    return [{"ResourcePath": path, "HttpMethod": method, **settings}]
+
+
+REST = {"A": resource("ApiGateway::RestApi", Name="api")}
+DEPLOYED = {"A": resource("ApiGateway::RestApi", Body=openapi("/a")), "D": resource("ApiGateway::Deployment", RestApiId=ref("A"))}
+AUTHORIZER = {"RestApiId": ref("A"), "Name": "a", "Type": "TOKEN", "AuthorizerUri": uri(shared("Function1")), "IdentitySource": "method.request.header.A"}
+HTTP = {"A": resource("ApiGatewayV2::Api", Name="api", ProtocolType="HTTP")}
+PROXY = {"ApiId": ref("A"), "IntegrationType": "HTTP_PROXY", "IntegrationUri": "http://127.0.0.1:1", "IntegrationMethod": "GET"}
+REQUEST = {"ApiId": ref("A"), "Name": "a", "AuthorizerType": "REQUEST", "AuthorizerUri": uri(shared("Function1")), "AuthorizerPayloadFormatVersion": 2.0}
+ACCESS_LOGS = each("Logs", lambda arn: {"DestinationArn": arn, "Format": "$context.requestId"})
+WEBSOCKET = "belongs to WebSocket APIs, for which there is no case yet"
+APIS = [
+    Case("ApiGateway::RestApi", {"Name": "api"}, read_rest_api, {
+        "ApiKeySourceType": ("AUTHORIZER",), "BinaryMediaTypes": (["image/png", "a/b"], ["*~1*"]), "Body": (openapi("/b"), openapi("/c")),
+        "Description": TEXTS, "DisableExecuteApiEndpoint": ON, "EndpointConfiguration": ({"Types": ["REGIONAL"]},), "MinimumCompressionSize": (0, 9),
+        "Name": TEXTS, "Policy": tuple(allow(action, Principal="*") for action in ("execute-api:Invoke", "execute-api:*")), "Tags": TAGS, "Version": TEXTS,
+    }, needs={"Body": {"Body": openapi("/a")}},
+        skipped={INPUT: "BodyS3Location CloneFrom FailOnWarnings Mode Parameters", MISSING: "EndpointAccessMode SecurityPolicy"}),
+    Case("ApiGateway::Method", {"RestApiId": ref("A"), "ResourceId": att("A", "RootResourceId"), "HttpMethod": "GET", "AuthorizationType": "NONE"}, read_method, {
+        "ApiKeyRequired": ON, "AuthorizationType": ("AWS_IAM",), "AuthorizerId": (ref("Z"),), "OperationName": TEXTS,
+        "Integration": ({"Type": "MOCK", "IntegrationResponses": [{"StatusCode": "200"}]}, {"Type": "HTTP_PROXY", "IntegrationHttpMethod": "GET", "Uri": "http://127.0.0.1:1"}),
+        "MethodResponses": ([{"StatusCode": "200"}], [{"StatusCode": 201}]), "RequestModels": ({"application/json": "Empty"},),
+        "RequestParameters": ({"method.request.header.A": True}, {"method.request.header.B": "false"}), "RequestValidatorId": (ref("V"),),
+    }, support={**REST, "Z": resource("ApiGateway::Authorizer", **AUTHORIZER), "V": resource("ApiGateway::RequestValidator", RestApiId=ref("A"))},
+        poison={"Integration": {"Type": "HTTP"}}, skipped={PARENT: "HttpMethod ResourceId RestApiId", "no case yet": "AuthorizationScopes"}),
+    Case("ApiGateway::Stage", {"RestApiId": ref("A"), "DeploymentId": ref("D"), "StageName": "live"}, rest("get_stage", "stageName"), {
+        "AccessLogSetting": ACCESS_LOGS, "CacheClusterEnabled": ON, "Description": TEXTS, "StageName": TEXTS, "Tags": TAGS, "TracingEnabled": ON,
+        "CanarySetting": ({"PercentTraffic": 10, "DeploymentId": ref("D"), "StageVariableOverrides": {"a": "1"}}, {"PercentTraffic": 20, "DeploymentId": ref("D")}),
+        "MethodSettings": (method_setting("/*", "*", ThrottlingRateLimit=5), method_setting("/~1a", "GET", MetricsEnabled=True)), "Variables": TAG_MAPS,
+    }, support=DEPLOYED, skipped={PARENT: "RestApiId", "no case yet": "CacheClusterSize ClientCertificateId DeploymentId DocumentationVersion"}),
+    Case("ApiGateway::Deployment", {"RestApiId": ref("A"), "StageName": "live"},
+         lambda *place: (rest("get_deployment", "deploymentId")(*place), rest("get_stages")(*place)), {
+        "Description": TEXTS, "StageName": TEXTS, "StageDescription": ({"Variables": {"a": "1"}, "ThrottlingRateLimit": 5}, {"Description": "d"}),
+    }, support={"A": DEPLOYED["A"]}, skipped={PARENT: "RestApiId", "needs an earlier deployment": "DeploymentCanarySettings"}),
+    Case("ApiGateway::Authorizer", AUTHORIZER, rest("get_authorizer", "authorizerId"), {
+        "AuthType": TEXTS, "AuthorizerCredentials": both("Role"), "AuthorizerResultTtlInSeconds": (0, 5), "AuthorizerUri": (uri(shared("Function2")),),
+        "IdentitySource": ("method.request.header.B",), "IdentityValidationExpression": TEXTS, "Name": TEXTS, "Type": ("REQUEST",),
+        "ProviderARNs": each("Pool", lambda arn: [arn]),
+    }, support=REST, skipped={PARENT: "RestApiId"}),
+    Case("ApiGateway::Model", {"RestApiId": ref("A"), "ContentType": "application/json", "Name": "m", "Schema": {"type": "object"}},
+         rest("get_model", "modelName"), {"Description": TEXTS, "Name": TEXTS, "Schema": ({"type": "array"},)}, support=REST,
+         skipped={PARENT: "ContentType RestApiId"}),
+    Case("ApiGateway::RequestValidator", {"RestApiId": ref("A")}, rest("get_request_validator", "requestValidatorId"),
+         {"Name": TEXTS, "ValidateRequestBody": ON, "ValidateRequestParameters": ON}, support=REST, skipped={PARENT: "RestApiId"}),
+    Case("ApiGateway::GatewayResponse", {"RestApiId": ref("A"), "ResponseType": "THROTTLED"}, rest("get_gateway_response", responseType="THROTTLED"), {
+        "ResponseParameters": ({"gatewayresponse.header.A": "'1'"}, {"gatewayresponse.header.B": "'1'"}), "StatusCode": ("400", "401"),
+        "ResponseTemplates": ({"text/plain": "a"}, {"text/html": "b"}),
+    }, support=REST, skipped={PARENT: "ResponseType RestApiId"}),
+    Case("ApiGateway::ApiKey", {}, lambda api, id, _: api("apigateway").get_api_key(apiKey=id),
+         {"CustomerId": TEXTS, "Description": TEXTS, "Enabled": ON, "Name": TEXTS, "Tags": TAGS}, skipped={INPUT: "GenerateDistinctId", "no case yet": "Value"}),
+    Case("ApiGateway::UsagePlan", {}, lambda api, id, _: api("apigateway").get_usage_plan(usagePlanId=id), {
+        "ApiStages": tuple([{"ApiId": ref("A"), "Stage": ref("S"), **more}] for more in ({}, {"Throttle": {"/a/GET": {"RateLimit": 1, "BurstLimit": 2}}})),
+        "Description": TEXTS, "Quota": ({"Limit": 5, "Period": "WEEK", "Offset": 1}, {"Limit": 6, "Period": "DAY"}), "Tags": TAGS,
+        "Throttle": ({"RateLimit": 1, "BurstLimit": 2}, {"RateLimit": 3}), "UsagePlanName": TEXTS,
+    }, support={**DEPLOYED, "S": resource("ApiGateway::Stage", RestApiId=ref("A"), DeploymentId=ref("D"), StageName="live")}),
+    Case("ApiGatewayV2::Api", {"Name": "api", "ProtocolType": "HTTP"}, lambda api, id, _: (
+        api("apigatewayv2").get_api(ApiId=id), [route["RouteKey"] for route in api("apigatewayv2").get_routes(ApiId=id)["Items"]]), {
+        "Body": (openapi("/b"), openapi("/c")), "CorsConfiguration": ({"AllowOrigins": ["*"], "MaxAge": 5}, {"AllowMethods": ["GET"]}),
+        "Description": TEXTS, "DisableExecuteApiEndpoint": ON, "IpAddressType": ("dualstack",), "Name": TEXTS, "Tags": TAG_MAPS, "Version": TEXTS,
+    }, needs={"Body": {"Body": openapi("/a")}}, skipped={
+        INPUT: "BasePath BodyS3Location CredentialsArn FailOnWarnings RouteKey Target",
+        WEBSOCKET: "ApiKeySelectionExpression DisableSchemaValidation ProtocolType RouteSelectionExpression"}),
+    Case("ApiGatewayV2::Route", {"ApiId": ref("A"), "RouteKey": "GET /a"}, http("get_route", "RouteId"), {
+        "AuthorizationScopes": (["a"], ["b"]), "AuthorizationType": ("AWS_IAM",), "AuthorizerId": (ref("Z"),), "OperationName": TEXTS,
+        "RouteKey": ("GET /b",), "Target": ({"Fn::Join": ["/", ["integrations", ref("I")]]},),
+    }, support={**HTTP, "I": resource("ApiGatewayV2::Integration", **PROXY), "Z": resource("ApiGatewayV2::Authorizer", **REQUEST)}, skipped={
+        PARENT: "ApiId", WEBSOCKET: "ApiKeyRequired ModelSelectionExpression RequestModels RequestParameters RouteResponseSelectionExpression"}),
+    Case("ApiGatewayV2::Integration", PROXY, http("get_integration", "IntegrationId"), {
+        "CredentialsArn": both("Role"), "Description": TEXTS, "IntegrationMethod": ("POST",), "IntegrationType": ("AWS_PROXY",),
+        "IntegrationUri": ("http://127.0.0.1:2",), "PayloadFormatVersion": (2.0,), "TimeoutInMillis": (100, 200),
+        "RequestParameters": ({"append:header.a": "1"}, {"append:header.b": "1"}), "TlsConfig": ({"ServerNameToVerify": "a"},),
+        "ResponseParameters": tuple({code: {"ResponseParameters": [{"Destination": "overwrite:statuscode", "Source": "204"}]}} for code in ("200", "201")),
+    }, support=HTTP, skipped={PARENT: "ApiId", MISSING: "ConnectionId ConnectionType", "no case yet": "IntegrationSubtype",
+                              WEBSOCKET: "ContentHandlingStrategy PassthroughBehavior RequestTemplates TemplateSelectionExpression"}),
+    Case("ApiGatewayV2::Authorizer", REQUEST, http("get_authorizer", "AuthorizerId"), {
+        "AuthorizerCredentialsArn": both("Role"), "AuthorizerPayloadFormatVersion": ("1.0",), "AuthorizerResultTtlInSeconds": (5, 6),
+        "AuthorizerUri": (uri(shared("Function2")),), "EnableSimpleResponses": ON, "IdentitySource": (["$request.header.A"], ["$request.header.B"]),
+        "IdentityValidationExpression": TEXTS, "JwtConfiguration": ({"Issuer": "https://a", "Audience": ["a"]}, {"Issuer": "https://b"}), "Name": TEXTS,
+    }, support=HTTP, skipped={PARENT: "ApiId", "changes only with other properties": "AuthorizerType"}),
+    Case("ApiGatewayV2::Stage", {"ApiId": ref("A"), "StageName": "live"},
+         lambda *place: {**http("get_stage", "StageName")(*place), "DeploymentId": None, "LastDeploymentStatusMessage": None}, {
+        "AccessLogSettings": ACCESS_LOGS, "AutoDeploy": ON, "DefaultRouteSettings": ({"ThrottlingRateLimit": 5}, {"ThrottlingBurstLimit": 6}),
+        "Description": TEXTS, "RouteSettings": ({"GET /a": {"ThrottlingRateLimit": 5}}, {"GET /b": {"ThrottlingRateLimit": 6}}),
+        "StageName": TEXTS, "StageVariables": TAG_MAPS, "Tags": TAG_MAPS,
+    }, support=HTTP, skipped={PARENT: "ApiId", "no case yet": "ClientCertificateId DeploymentId"}),
+]
+
+CASES = {case.kind: case for case in LAMBDA + DATA + ACCESS + EVENTS + APIS}
+
+# The types without a case: {reason: names}.
+WITHOUT_CASE = {
+    "Hearth does not have the type, and knows its schema only for template summaries": """
+        ApiGateway::ClientCertificate ApiGateway::DocumentationPart ApiGateway::DocumentationVersion IAM::InstanceProfile IAM::OIDCProvider
+        Lambda::CapacityProvider SecretsManager::SecretTargetAttachment""",
+    "no service reports a state; test_stack_safety.py has custom resources and nested stacks": """
+        CDK::Metadata CloudFormation::CustomResource CloudFormation::Macro CloudFormation::Stack CloudFormation::WaitCondition
+        CloudFormation::WaitConditionHandle""",
+    "every change replaces the resource": """
+        ApiGateway::Resource ApiGateway::UsagePlanKey Cognito::UserPoolUser Cognito::UserPoolUserToGroupAttachment Kinesis::StreamConsumer
+        Lambda::LayerVersion Lambda::LayerVersionPermission Lambda::Version Logs::LogStream""",
+    "no case yet": """
+        ApiGateway::Account ApiGateway::BasePathMapping ApiGateway::DomainName ApiGatewayV2::ApiMapping ApiGatewayV2::Deployment
+        ApiGatewayV2::DomainName ApiGatewayV2::IntegrationResponse ApiGatewayV2::Model ApiGatewayV2::RouteResponse CloudWatch::Alarm
+        CloudWatch::CompositeAlarm CloudWatch::Dashboard Cognito::UserPool Cognito::UserPoolClient Cognito::UserPoolDomain
+        Cognito::UserPoolGroup Cognito::UserPoolResourceServer DynamoDB::GlobalTable EC2::SecurityGroup EC2::SecurityGroupEgress
+        EC2::SecurityGroupIngress Events::ApiDestination Events::Connection IAM::AccessKey IAM::GroupPolicy IAM::ServiceLinkedRole
+        IAM::UserPolicy IAM::UserToGroupAddition KMS::Alias KinesisFirehose::DeliveryStream Lambda::CodeSigningConfig Logs::Destination
+        Logs::MetricFilter Logs::QueryDefinition Logs::ResourcePolicy Logs::SubscriptionFilter SNS::TopicInlinePolicy
+        SQS::QueueInlinePolicy Scheduler::ScheduleGroup SecretsManager::ResourcePolicy SecretsManager::RotationSchedule""",
+}
