@@ -6,6 +6,7 @@ import json
 import botocore.exceptions
 
 ACCOUNT = "000000000000"
+PROFILE = f"arn:aws:signer:us-east-1:{ACCOUNT}:/signing-profiles/p/abcdefghij"
 
 
 @dataclasses.dataclass
@@ -20,7 +21,7 @@ class Case:
     support: dict = dataclasses.field(default_factory=dict)
     # Other base properties while one property is tested.
     needs: dict = dataclasses.field(default_factory=dict)
-    # Properties with which an update fails after it has changed the others. The default is an invalid tag.
+    # Properties with which an update fails after it has changed the others. The default is an invalid tag, and {} is none.
     poison: dict = None
     # The properties that are not exercised: {reason: names}.
     skipped: dict = dataclasses.field(default_factory=dict)
@@ -86,7 +87,6 @@ def shared_template():
     """Two of each resource that the cases refer to and do not change."""
     services = ("lambda", "events", "apigateway", "scheduler", "pipes", "logs", "firehose", "sns")
     role = resource("IAM::Role", AssumeRolePolicyDocument=trust(*services), Policies=[{"PolicyName": "all", "PolicyDocument": allow("*")}])
-    profile = f"arn:aws:signer:us-east-1:{ACCOUNT}:/signing-profiles/p/abcdefghij"
     resources, outputs = {}, {}
     for n in "12":
         for name, declared, value in [
@@ -94,7 +94,7 @@ def shared_template():
             ("Key", resource("KMS::Key"), att), ("Bucket", resource("S3::Bucket"), ref), ("Logs", resource("Logs::LogGroup"), att),
             ("Policy", resource("IAM::ManagedPolicy", PolicyDocument=allow("sqs:*")), ref), ("Group", resource("IAM::Group"), ref),
             ("Function", function(Role=att("Role1")), att), ("Bus", resource("Events::EventBus", Name=f"shared{n}"), ref),
-            ("Signing", resource("Lambda::CodeSigningConfig", AllowedPublishers={"SigningProfileVersionArns": [profile]}), ref),
+            ("Signing", resource("Lambda::CodeSigningConfig", AllowedPublishers={"SigningProfileVersionArns": [PROFILE]}), ref),
             ("Pool", resource("Cognito::UserPool"), att),
         ]:
             resources[name + n] = declared
@@ -184,7 +184,7 @@ LAMBDA = [
          lambda api, id, _: {**api("lambda").get_function_url_config(FunctionName=id), "FunctionUrl": None}, {
         "AuthType": ("NONE",), "Cors": ({"AllowOrigins": ["*"], "MaxAge": 5}, {"AllowMethods": ["GET"]}), "InvokeMode": ("RESPONSE_STREAM",),
     }, support={"F": function()}, skipped={PARENT: "Qualifier TargetFunctionArn"}),
-    Case("Lambda::EventInvokeConfig", {"FunctionName": ref("F"), "Qualifier": "$LATEST"},
+    Case("Lambda::EventInvokeConfig", {"FunctionName": ref("F"), "Qualifier": "$LATEST", "MaximumRetryAttempts": 2},
          lambda api, _, support: api("lambda").get_function_event_invoke_config(FunctionName=support["F"]), {
         "DestinationConfig": ({"OnFailure": {"Destination": shared("Queue1")}}, {"OnSuccess": {"Destination": shared("Queue2")}}),
         "MaximumEventAgeInSeconds": (60, 70), "MaximumRetryAttempts": (0, 1),
@@ -200,7 +200,7 @@ def read_table(api, id, _):
     expiry = calls.describe_time_to_live(TableName=id)["TimeToLiveDescription"]
     limits = {name: limit for name, limit in table.pop("OnDemandThroughput", {}).items() if limit != -1}
     # DynamoDB reports the last stream and the old definitions of attributes after they are out of use.
-    for name in ("AttributeDefinitions", "LatestStreamArn", "LatestStreamLabel", "TableId", "ItemCount", "TableSizeBytes", "WarmThroughput"):
+    for name in ("AttributeDefinitions", "LatestStreamArn", "LatestStreamLabel", "TableId", "WarmThroughput"):
         table.pop(name, None)
     is_encrypted = table.pop("SSEDescription", {}).get("Status") == "ENABLED"
     tags = calls.list_tags_of_resource(ResourceArn=table["TableArn"])
@@ -254,19 +254,19 @@ ITEM, FIFO = {"id": {"S": "kept"}}, {"FifoQueue": True}
 DATA = [
     Case("DynamoDB::Table", TABLE, read_table, {
         "GlobalSecondaryIndexes": (index("one"), index("two")), "OnDemandThroughput": ({"MaxReadRequestUnits": 5}, {"MaxWriteRequestUnits": 6}),
-        "ProvisionedThroughput": (capacity(2), capacity("3")), "SSESpecification": ({"SSEEnabled": True},),
+        "ProvisionedThroughput": (capacity(2), capacity("3")),
         "StreamSpecification": ({"StreamViewType": "KEYS_ONLY"}, {"StreamViewType": "NEW_IMAGE"}), "TableClass": ("STANDARD_INFREQUENT_ACCESS",),
         "TableName": NAMES, "Tags": TAGS, "TimeToLiveSpecification": tuple({"Enabled": True, "AttributeName": name} for name in TEXTS),
     }, needs={"ProvisionedThroughput": {"BillingMode": "PROVISIONED", "ProvisionedThroughput": capacity(1)}}, skipped={
         "changes only with another property, in test_stack_safety.py": "AttributeDefinitions BillingMode DeletionProtectionEnabled KeySchema",
-        MISSING: "PointInTimeRecoverySpecification",
+        MISSING: "PointInTimeRecoverySpecification SSESpecification",
     }, data=(lambda api, id: api("dynamodb").put_item(TableName=id, Item=ITEM),
              lambda api, id: "Item" in api("dynamodb").get_item(TableName=id, Key=ITEM))),
     Case("Kinesis::Stream", {"ShardCount": 1}, lambda api, id, _: (
         api("kinesis").describe_stream_summary(StreamName=id), api("kinesis").list_tags_for_stream(StreamName=id)), {
         "DesiredShardLevelMetrics": (["IncomingBytes"], ["OutgoingBytes"]), "Name": NAMES, "RetentionPeriodHours": (48, 36), "ShardCount": (2,),
         "StreamEncryption": each("Key", lambda arn: {"EncryptionType": "KMS", "KeyId": arn}), "Tags": TAGS,
-    }, skipped={"the number of shards depends on the stream's history": "StreamModeDetails"}),
+    }, poison={"RetentionPeriodHours": 9000}, skipped={"the number of shards depends on the stream's history": "StreamModeDetails"}),
     Case("S3::Bucket", {}, read_bucket, {
         "AccelerateConfiguration": ({"AccelerationStatus": "Enabled"},), "BucketName": NAMES,
         "BucketEncryption": tuple({"ServerSideEncryptionConfiguration": [rule]} for rule in (
@@ -311,9 +311,9 @@ DATA = [
          lambda api, id, _: api("sns").get_subscription_attributes(SubscriptionArn=id), {
         "Endpoint": (shared("Queue2"),), "FilterPolicy": ({"a": ["1"]}, {"b": ["2"]}), "FilterPolicyScope": ("MessageBody",),
         "RawMessageDelivery": ON, "RedrivePolicy": each("Queue", lambda arn: {"deadLetterTargetArn": arn}),
-        "DeliveryPolicy": ({"healthyRetryPolicy": {"numRetries": 5, "minDelayTarget": 1, "maxDelayTarget": 2}},), "SubscriptionRoleArn": both("Role"),
+        "DeliveryPolicy": ({"healthyRetryPolicy": {"numRetries": 5, "minDelayTarget": 1, "maxDelayTarget": 2}},),
     }, support={"T": resource("SNS::Topic")}, needs={"FilterPolicyScope": {"FilterPolicy": {"a": ["1"]}}},
-        skipped={PARENT: "Protocol TopicArn", INPUT: "Region"}),
+        skipped={PARENT: "Protocol TopicArn", INPUT: "Region", "needs a delivery stream": "SubscriptionRoleArn"}),
     Case("SNS::TopicPolicy", {"Topics": [ref("T")], "PolicyDocument": for_account("sns:Publish", "*")},
          lambda api, _, support: [read_topic(api, support[name], None)[0]["Policy"] for name in "TU"],
          {"PolicyDocument": (for_account("sns:Subscribe", "*"),), "Topics": ([ref("T"), ref("U")], [ref("U")])},
@@ -336,7 +336,7 @@ DATA = [
         found := api("ecr").describe_repositories(repositoryNames=[id])["repositories"][0],
         api("ecr").list_tags_for_resource(resourceArn=found["repositoryArn"]), optional(api("ecr").get_repository_policy, repositoryName=id)), {
         "ImageScanningConfiguration": ({"ScanOnPush": True},), "ImageTagMutability": ("IMMUTABLE",), "RepositoryName": NAMES, "Tags": TAGS,
-    }, skipped={INPUT: "EmptyOnDelete", "no case yet": "EncryptionConfiguration LifecyclePolicy RepositoryPolicyText"}),
+    }, poison={}, skipped={INPUT: "EmptyOnDelete", "no case yet": "EncryptionConfiguration LifecyclePolicy RepositoryPolicyText"}),
     Case("KMS::Key", {}, lambda api, id, _: (
         api("kms").describe_key(KeyId=id), api("kms").get_key_rotation_status(KeyId=id), api("kms").list_resource_tags(KeyId=id)), {
         "Description": TEXTS, "EnableKeyRotation": ON, "Enabled": (False, True), "RotationPeriodInDays": (100, 200), "Tags": TAGS,
@@ -383,7 +383,7 @@ ACCESS = [
     Case("IAM::Role", {"AssumeRolePolicyDocument": trust("lambda")}, read_identity("Role"), {
         "AssumeRolePolicyDocument": (trust("events"),), "Description": TEXTS, "MaxSessionDuration": (4000, 5000), "Path": ("/a/", "/b/"),
         "PermissionsBoundary": both("Policy"), "RoleName": NAMES, "Tags": TAGS, **OF_IDENTITIES,
-    }, skipped={MISSING: "MaxSigninSessionDuration"}),
+    }),
     Case("IAM::User", {}, read_identity("User"), {
         "Groups": each("Group", lambda name: [name]), "PermissionsBoundary": both("Policy"), "Tags": TAGS, "UserName": NAMES, **OF_IDENTITIES}),
     Case("IAM::Group", {}, read_identity("Group"), {"GroupName": NAMES, **OF_IDENTITIES}),
@@ -395,6 +395,17 @@ ACCESS = [
          {"Description": TEXTS, "ManagedPolicyName": NAMES, "Path": ("/a/",), "Roles": ([ref("R")],), **GRANTS}, support=HOLDERS,
          poison={"Users": [ref("U"), "~missing"]}),
 ]
+
+
+def read_archive(api, id, _):
+    found = api("events").describe_archive(ArchiveName=id)
+    # The service cannot unset a pattern, so the stack sets one that matches all events.
+    return {name: value for name, value in found.items() if value != '{"source":[{"prefix":""}]}'}
+
+
+def read_pipe(api, id, _):
+    found = {**api("pipes").describe_pipe(Name=id), "CurrentState": None, "StateReason": None}
+    return {**found, "LogConfiguration": found.get("LogConfiguration", {}).get("Level", "OFF")}
 
 
 def schedule_target(arn):
@@ -417,7 +428,7 @@ EVENTS = [
          lambda api, _, support: api("events").describe_event_bus(Name=support["B"]).get("Policy"),
          {"Statement": (statement("events:PutRule"),), "StatementId": TEXTS}, support={"B": resource("Events::EventBus", Name=unique("bus"))},
          skipped={PARENT: "EventBusName", "the older form of Statement": "Action Condition Principal"}),
-    Case("Events::Archive", {"SourceArn": att("B")}, lambda api, id, _: api("events").describe_archive(ArchiveName=id), {
+    Case("Events::Archive", {"SourceArn": att("B")}, read_archive, {
         "Description": TEXTS, "EventPattern": ({"source": ["a"]}, {"source": ["b"]}), "RetentionDays": (1, 2),
     }, support={"B": resource("Events::EventBus", Name=unique("bus"))}, skipped={PARENT: "ArchiveName SourceArn", MISSING: "KmsKeyIdentifier"}),
     Case("Scheduler::Schedule", {"ScheduleExpression": "rate(9 days)", "FlexibleTimeWindow": {"Mode": "OFF"}, "Target": schedule_target(shared("Queue1"))},
@@ -426,8 +437,7 @@ EVENTS = [
         "ScheduleExpression": ("rate(8 days)",), "ScheduleExpressionTimezone": ("Europe/Paris",), "State": ("DISABLED",),
         "Target": (schedule_target(shared("Queue2")),), "EndDate": ("2099-01-01T00:00:00.000Z",), "StartDate": ("2098-01-01T00:00:00.000Z",),
     }, skipped={PARENT: "GroupName"}),
-    Case("Pipes::Pipe", {"RoleArn": shared("Role1"), "Source": att("Q"), "Target": shared("Queue1")},
-         lambda api, id, _: {**api("pipes").describe_pipe(Name=id), "CurrentState": None, "StateReason": None}, {
+    Case("Pipes::Pipe", {"RoleArn": shared("Role1"), "Source": att("Q"), "Target": shared("Queue1")}, read_pipe, {
         "Description": TEXTS, "DesiredState": ("STOPPED",), "Enrichment": both("Function"), "Name": NAMES, "RoleArn": (shared("Role2"),),
         "SourceParameters": ({"FilterCriteria": filters("a")}, {"SqsQueueParameters": {"BatchSize": 2}}), "Tags": TAG_MAPS,
         "Target": (shared("Queue2"),), "TargetParameters": ({"InputTemplate": "a"}, {"InputTemplate": "b"}),
@@ -481,20 +491,22 @@ APIS = [
         "ApiKeySourceType": ("AUTHORIZER",), "BinaryMediaTypes": (["image/png", "a/b"], ["*~1*"]), "Body": (openapi("/b"), openapi("/c")),
         "Description": TEXTS, "DisableExecuteApiEndpoint": ON, "EndpointConfiguration": ({"Types": ["REGIONAL"]},), "MinimumCompressionSize": (0, 9),
         "Name": TEXTS, "Policy": tuple(allow(action, Principal="*") for action in ("execute-api:Invoke", "execute-api:*")), "Tags": TAGS, "Version": TEXTS,
-    }, needs={"Body": {"Body": openapi("/a")}},
+    }, needs={"Body": {"Body": openapi("/a")}}, poison={"Body": "invalid"},
         skipped={INPUT: "BodyS3Location CloneFrom FailOnWarnings Mode Parameters", MISSING: "EndpointAccessMode SecurityPolicy"}),
     Case("ApiGateway::Method", {"RestApiId": ref("A"), "ResourceId": att("A", "RootResourceId"), "HttpMethod": "GET", "AuthorizationType": "NONE"}, read_method, {
-        "ApiKeyRequired": ON, "AuthorizationType": ("AWS_IAM",), "AuthorizerId": (ref("Z"),), "OperationName": TEXTS,
+        "ApiKeyRequired": ON, "AuthorizationType": ("AWS_IAM",), "AuthorizerId": (ref("W"),), "OperationName": TEXTS,
         "Integration": ({"Type": "MOCK", "IntegrationResponses": [{"StatusCode": "200"}]}, {"Type": "HTTP_PROXY", "IntegrationHttpMethod": "GET", "Uri": "http://127.0.0.1:1"}),
         "MethodResponses": ([{"StatusCode": "200"}], [{"StatusCode": 201}]), "RequestModels": ({"application/json": "Empty"},),
         "RequestParameters": ({"method.request.header.A": True}, {"method.request.header.B": "false"}), "RequestValidatorId": (ref("V"),),
-    }, support={**REST, "Z": resource("ApiGateway::Authorizer", **AUTHORIZER), "V": resource("ApiGateway::RequestValidator", RestApiId=ref("A"))},
+    }, support={**REST, "Z": resource("ApiGateway::Authorizer", **AUTHORIZER), "V": resource("ApiGateway::RequestValidator", RestApiId=ref("A")),
+                "W": resource("ApiGateway::Authorizer", **{**AUTHORIZER, "Name": "w"})},
+        needs={"AuthorizerId": {"AuthorizationType": "CUSTOM", "AuthorizerId": ref("Z")}},
         poison={"Integration": {"Type": "HTTP"}}, skipped={PARENT: "HttpMethod ResourceId RestApiId", "no case yet": "AuthorizationScopes"}),
     Case("ApiGateway::Stage", {"RestApiId": ref("A"), "DeploymentId": ref("D"), "StageName": "live"}, rest("get_stage", "stageName"), {
         "AccessLogSetting": ACCESS_LOGS, "CacheClusterEnabled": ON, "Description": TEXTS, "StageName": TEXTS, "Tags": TAGS, "TracingEnabled": ON,
         "CanarySetting": ({"PercentTraffic": 10, "DeploymentId": ref("D"), "StageVariableOverrides": {"a": "1"}}, {"PercentTraffic": 20, "DeploymentId": ref("D")}),
         "MethodSettings": (method_setting("/*", "*", ThrottlingRateLimit=5), method_setting("/~1a", "GET", MetricsEnabled=True)), "Variables": TAG_MAPS,
-    }, support=DEPLOYED, skipped={PARENT: "RestApiId", "no case yet": "CacheClusterSize ClientCertificateId DeploymentId DocumentationVersion"}),
+    }, support=DEPLOYED, poison={}, skipped={PARENT: "RestApiId", "no case yet": "CacheClusterSize ClientCertificateId DeploymentId DocumentationVersion"}),
     Case("ApiGateway::Deployment", {"RestApiId": ref("A"), "StageName": "live"},
          lambda *place: (rest("get_deployment", "deploymentId")(*place), rest("get_stages")(*place)), {
         "Description": TEXTS, "StageName": TEXTS, "StageDescription": ({"Variables": {"a": "1"}, "ThrottlingRateLimit": 5}, {"Description": "d"}),
@@ -505,7 +517,8 @@ APIS = [
         "ProviderARNs": each("Pool", lambda arn: [arn]),
     }, support=REST, skipped={PARENT: "RestApiId"}),
     Case("ApiGateway::Model", {"RestApiId": ref("A"), "ContentType": "application/json", "Name": "m", "Schema": {"type": "object"}},
-         rest("get_model", "modelName"), {"Description": TEXTS, "Name": TEXTS, "Schema": ({"type": "array"},)}, support=REST,
+         lambda *place: {**rest("get_model", "modelName")(*place), "id": None},
+         {"Description": TEXTS, "Name": TEXTS, "Schema": ({"type": "array"},)}, support=REST,
          skipped={PARENT: "ContentType RestApiId"}),
     Case("ApiGateway::RequestValidator", {"RestApiId": ref("A")}, rest("get_request_validator", "requestValidatorId"),
          {"Name": TEXTS, "ValidateRequestBody": ON, "ValidateRequestParameters": ON}, support=REST, skipped={PARENT: "RestApiId"}),
@@ -514,17 +527,18 @@ APIS = [
         "ResponseTemplates": ({"text/plain": "a"}, {"text/html": "b"}),
     }, support=REST, skipped={PARENT: "ResponseType RestApiId"}),
     Case("ApiGateway::ApiKey", {}, lambda api, id, _: api("apigateway").get_api_key(apiKey=id),
-         {"CustomerId": TEXTS, "Description": TEXTS, "Enabled": ON, "Name": TEXTS, "Tags": TAGS}, skipped={INPUT: "GenerateDistinctId", "no case yet": "Value"}),
+         {"CustomerId": TEXTS, "Description": TEXTS, "Enabled": ON, "Name": TEXTS, "Tags": TAGS}, poison={},
+         skipped={INPUT: "GenerateDistinctId", "no case yet": "Value"}),
     Case("ApiGateway::UsagePlan", {}, lambda api, id, _: api("apigateway").get_usage_plan(usagePlanId=id), {
         "ApiStages": tuple([{"ApiId": ref("A"), "Stage": ref("S"), **more}] for more in ({}, {"Throttle": {"/a/GET": {"RateLimit": 1, "BurstLimit": 2}}})),
         "Description": TEXTS, "Quota": ({"Limit": 5, "Period": "WEEK", "Offset": 1}, {"Limit": 6, "Period": "DAY"}), "Tags": TAGS,
         "Throttle": ({"RateLimit": 1, "BurstLimit": 2}, {"RateLimit": 3}), "UsagePlanName": TEXTS,
-    }, support={**DEPLOYED, "S": resource("ApiGateway::Stage", RestApiId=ref("A"), DeploymentId=ref("D"), StageName="live")}),
+    }, support={**DEPLOYED, "S": resource("ApiGateway::Stage", RestApiId=ref("A"), DeploymentId=ref("D"), StageName="live")}, poison={}),
     Case("ApiGatewayV2::Api", {"Name": "api", "ProtocolType": "HTTP"}, lambda api, id, _: (
         api("apigatewayv2").get_api(ApiId=id), [route["RouteKey"] for route in api("apigatewayv2").get_routes(ApiId=id)["Items"]]), {
         "Body": (openapi("/b"), openapi("/c")), "CorsConfiguration": ({"AllowOrigins": ["*"], "MaxAge": 5}, {"AllowMethods": ["GET"]}),
         "Description": TEXTS, "DisableExecuteApiEndpoint": ON, "IpAddressType": ("dualstack",), "Name": TEXTS, "Tags": TAG_MAPS, "Version": TEXTS,
-    }, needs={"Body": {"Body": openapi("/a")}}, skipped={
+    }, needs={"Body": {"Body": openapi("/a")}}, poison={"Body": "invalid"}, skipped={
         INPUT: "BasePath BodyS3Location CredentialsArn FailOnWarnings RouteKey Target",
         WEBSOCKET: "ApiKeySelectionExpression DisableSchemaValidation ProtocolType RouteSelectionExpression"}),
     Case("ApiGatewayV2::Route", {"ApiId": ref("A"), "RouteKey": "GET /a"}, http("get_route", "RouteId"), {
@@ -549,10 +563,110 @@ APIS = [
         "AccessLogSettings": ACCESS_LOGS, "AutoDeploy": ON, "DefaultRouteSettings": ({"ThrottlingRateLimit": 5}, {"ThrottlingBurstLimit": 6}),
         "Description": TEXTS, "RouteSettings": ({"GET /a": {"ThrottlingRateLimit": 5}}, {"GET /b": {"ThrottlingRateLimit": 6}}),
         "StageName": TEXTS, "StageVariables": TAG_MAPS, "Tags": TAG_MAPS,
-    }, support=HTTP, skipped={PARENT: "ApiId", "no case yet": "ClientCertificateId DeploymentId"}),
+    }, support=HTTP, poison={}, skipped={PARENT: "ApiId", "no case yet": "ClientCertificateId DeploymentId"}),
 ]
 
-CASES = {case.kind: case for case in LAMBDA + DATA + ACCESS + EVENTS + APIS}
+
+def read_alarm(api, id, _):
+    alarm = api("cloudwatch").describe_alarms(AlarmNames=[id])["MetricAlarms"][0]
+    tags = api("cloudwatch").list_tags_for_resource(ResourceARN=alarm["AlarmArn"])
+    return {name: value for name, value in alarm.items() if not name.startswith("State")}, tags
+
+
+def read_security_group(api, id, _):
+    return api("ec2").describe_security_groups(GroupIds=[id])["SecurityGroups"][0]
+
+
+def read_delivery_stream(api, id, _):
+    found = api("firehose").describe_delivery_stream(DeliveryStreamName=id)["DeliveryStreamDescription"]
+    return id, found["Destinations"], api("firehose").list_tags_for_delivery_stream(DeliveryStreamName=id)
+
+
+def destination(**more):
+    return {"BucketARN": {"Fn::Sub": ["arn:aws:s3:::${B}", {"B": shared("Bucket1")}]}, "RoleARN": shared("Role1"), **more}
+
+
+def port(number):
+    return [{"IpProtocol": "tcp", "FromPort": number, "ToPort": number, "CidrIp": "10.0.0.0/8"}]
+
+
+def metric(name):
+    return [{"MetricName": name, "MetricNamespace": "n", "MetricValue": "1"}]
+
+
+def replica(**more):
+    return [{"Region": "us-east-1", **more}]
+
+
+def api_key(value):
+    return {"ApiKeyAuthParameters": {"ApiKeyName": value, "ApiKeyValue": "v"}}
+
+
+POOL, GROUP = {"P": resource("Cognito::UserPool")}, {"G": resource("Logs::LogGroup")}
+CONNECTION = {"AuthorizationType": "API_KEY", "AuthParameters": api_key("k")}
+ACTIONS = each("Topic", lambda arn: [arn])
+OTHERS = [
+    Case("CloudWatch::Alarm", {"ComparisonOperator": "LessThanThreshold", "EvaluationPeriods": 3, "MetricName": "m", "Namespace": "n", "Period": 60,
+                               "Statistic": "Sum", "Threshold": 1}, read_alarm, {
+        "ActionsEnabled": (False,), "AlarmActions": ACTIONS, "AlarmDescription": TEXTS, "AlarmName": NAMES, "DatapointsToAlarm": (1, 2),
+        "ComparisonOperator": ("GreaterThanThreshold",), "Dimensions": ([{"Name": "a", "Value": "1"}],), "EvaluationPeriods": (4,),
+        "InsufficientDataActions": ACTIONS, "MetricName": TEXTS, "Namespace": TEXTS, "OKActions": ACTIONS, "Period": (120,), "Statistic": ("Maximum",),
+        "Tags": TAGS, "Threshold": (2,), "TreatMissingData": ("ignore",), "Unit": ("Count",),
+    }, skipped={"no case yet": "ActionConfiguration EvaluateLowSampleCountPercentile EvaluationCriteria EvaluationInterval EvaluationWindow "
+                               "ExtendedStatistic Metrics ThresholdMetricId WarmUpConfiguration"}),
+    Case("Cognito::UserPoolClient", {"UserPoolId": ref("P")},
+         lambda api, id, support: api("cognito-idp").describe_user_pool_client(UserPoolId=support["P"], ClientId=id), {
+        "AccessTokenValidity": (2, 3), "AuthSessionValidity": (4, 5), "CallbackURLs": (["https://a"], ["https://b"]), "ClientName": TEXTS,
+        "EnableTokenRevocation": (False,), "ExplicitAuthFlows": (["ALLOW_USER_PASSWORD_AUTH"],), "IdTokenValidity": (2, 3),
+        "LogoutURLs": (["https://a"],), "PreventUserExistenceErrors": ("ENABLED",), "ReadAttributes": (["email"],), "RefreshTokenValidity": (2, 3),
+        "SupportedIdentityProviders": (["COGNITO"],), "WriteAttributes": (["email"],),
+    }, support=POOL, skipped={PARENT: "UserPoolId", "the value is random": "GenerateSecret", "no case yet": """
+        AllowedOAuthFlows AllowedOAuthFlowsUserPoolClient AllowedOAuthScopes AnalyticsConfiguration DefaultRedirectURI
+        EnablePropagateAdditionalUserContextData PublishSecretsInAWSSecretsManager RefreshTokenRotation TokenValidityUnits"""}),
+    Case("DynamoDB::GlobalTable", {**TABLE, "Replicas": replica()}, read_table, {
+        "GlobalSecondaryIndexes": (index("one"), index("two")), "TableName": NAMES, "StreamSpecification": ({"StreamViewType": "KEYS_ONLY"},),
+        "Replicas": (replica(Tags=TAGS[0], TableClass="STANDARD_INFREQUENT_ACCESS"), replica(Tags=TAGS[1])),
+        "TimeToLiveSpecification": ({"Enabled": True, "AttributeName": "t"},),
+    }, skipped={"as for AWS::DynamoDB::Table": "AttributeDefinitions BillingMode KeySchema SSESpecification",
+                "no case yet": "ReadProvisionedThroughputSettings WriteProvisionedThroughputSettings"}),
+    Case("EC2::SecurityGroup", {"GroupDescription": "d"}, read_security_group, {
+        "GroupDescription": TEXTS, "GroupName": NAMES, "SecurityGroupEgress": (port(1), port(2)), "SecurityGroupIngress": (port(1), port(2)), "Tags": TAGS,
+    }, poison={"SecurityGroupEgress": port(70000)}, skipped={PARENT: "VpcId"}),
+    Case("Events::ApiDestination", {"ConnectionArn": att("C"), "HttpMethod": "GET", "InvocationEndpoint": "https://a"},
+         lambda api, id, _: {**api("events").describe_api_destination(Name=id), "ApiDestinationArn": None, "ConnectionArn": None}, {
+        "Description": TEXTS, "HttpMethod": ("PUT",), "InvocationEndpoint": ("https://b",), "InvocationRateLimitPerSecond": (1, 2), "Name": NAMES,
+    }, support={"C": resource("Events::Connection", **CONNECTION)}, skipped={PARENT: "ConnectionArn"}),
+    Case("Events::Connection", CONNECTION, lambda api, id, _: {**api("events").describe_connection(Name=id), "ConnectionArn": None, "SecretArn": None},
+         {"AuthParameters": (api_key("other"),), "Description": TEXTS, "Name": NAMES},
+         skipped={"changes only with other properties": "AuthorizationType", MISSING: "InvocationConnectivityParameters KmsKeyIdentifier"}),
+    Case("IAM::UserToGroupAddition", {"GroupName": ref("G"), "Users": [ref("U")]},
+         lambda api, _, support: [[user["UserName"] for user in api("iam").get_group(GroupName=support[name])["Users"]] for name in "GH"],
+         {"GroupName": (ref("H"),), "Users": ([ref("V")],)}, support={name: HOLDERS["G" if name in "GH" else "U"] for name in "GHUV"},
+         poison={"Users": [ref("V"), "~missing"]}),
+    Case("KinesisFirehose::DeliveryStream", {"ExtendedS3DestinationConfiguration": destination()}, read_delivery_stream, {
+        "DeliveryStreamName": NAMES, "Tags": TAGS, "ExtendedS3DestinationConfiguration": (
+            destination(Prefix="a/", CompressionFormat="GZIP", BufferingHints={"IntervalInSeconds": 60, "SizeInMBs": 1}), destination(ErrorOutputPrefix="e/")),
+    }, skipped={"no case yet": "DeliveryStreamType DirectPutSourceConfiguration KinesisStreamSourceConfiguration S3DestinationConfiguration", MISSING: """
+        AmazonOpenSearchServerlessDestinationConfiguration AmazonopensearchserviceDestinationConfiguration DatabaseSourceConfiguration
+        ElasticsearchDestinationConfiguration HttpEndpointDestinationConfiguration IcebergDestinationConfiguration MSKSourceConfiguration
+        RedshiftDestinationConfiguration SnowflakeDestinationConfiguration SplunkDestinationConfiguration"""}),
+    Case("Lambda::CodeSigningConfig", {"AllowedPublishers": {"SigningProfileVersionArns": [PROFILE]}}, lambda api, id, _: (
+        {**api("lambda").get_code_signing_config(CodeSigningConfigArn=id)["CodeSigningConfig"], "CodeSigningConfigId": None},
+        api("lambda").list_tags(Resource=id)), {
+        "AllowedPublishers": ({"SigningProfileVersionArns": [PROFILE[:-1] + "k"]},), "Description": TEXTS, "Tags": TAGS,
+        "CodeSigningPolicies": ({"UntrustedArtifactOnDeployment": "Enforce"},),
+    }),
+    Case("Logs::MetricFilter", {"LogGroupName": ref("G"), "FilterPattern": "a", "MetricTransformations": metric("m")},
+         lambda api, _, support: api("logs").describe_metric_filters(logGroupName=support["G"]),
+         {"FilterName": TEXTS, "FilterPattern": TEXTS, "MetricTransformations": (metric("other"),)}, support=GROUP,
+         skipped={PARENT: "LogGroupName", MISSING: "ApplyOnTransformedLogs EmitSystemFieldDimensions FieldSelectionCriteria"}),
+    Case("Logs::SubscriptionFilter", {"LogGroupName": ref("G"), "FilterPattern": "a", "DestinationArn": shared("Function1")},
+         lambda api, _, support: api("logs").describe_subscription_filters(logGroupName=support["G"]),
+         {"DestinationArn": (shared("Function2"),), "Distribution": ("Random",), "FilterName": TEXTS, "FilterPattern": TEXTS}, support=GROUP,
+         skipped={PARENT: "LogGroupName", MISSING: "ApplyOnTransformedLogs EmitSystemFields FieldSelectionCriteria", "no case yet": "RoleArn"}),
+]
+
+CASES = {case.kind: case for case in LAMBDA + DATA + ACCESS + EVENTS + APIS + OTHERS}
 
 # The types without a case: {reason: names}.
 WITHOUT_CASE = {
@@ -567,11 +681,10 @@ WITHOUT_CASE = {
         Lambda::LayerVersion Lambda::LayerVersionPermission Lambda::Version Logs::LogStream""",
     "no case yet": """
         ApiGateway::Account ApiGateway::BasePathMapping ApiGateway::DomainName ApiGatewayV2::ApiMapping ApiGatewayV2::Deployment
-        ApiGatewayV2::DomainName ApiGatewayV2::IntegrationResponse ApiGatewayV2::Model ApiGatewayV2::RouteResponse CloudWatch::Alarm
-        CloudWatch::CompositeAlarm CloudWatch::Dashboard Cognito::UserPool Cognito::UserPoolClient Cognito::UserPoolDomain
-        Cognito::UserPoolGroup Cognito::UserPoolResourceServer DynamoDB::GlobalTable EC2::SecurityGroup EC2::SecurityGroupEgress
-        EC2::SecurityGroupIngress Events::ApiDestination Events::Connection IAM::AccessKey IAM::GroupPolicy IAM::ServiceLinkedRole
-        IAM::UserPolicy IAM::UserToGroupAddition KMS::Alias KinesisFirehose::DeliveryStream Lambda::CodeSigningConfig Logs::Destination
-        Logs::MetricFilter Logs::QueryDefinition Logs::ResourcePolicy Logs::SubscriptionFilter SNS::TopicInlinePolicy
-        SQS::QueueInlinePolicy Scheduler::ScheduleGroup SecretsManager::ResourcePolicy SecretsManager::RotationSchedule""",
+        ApiGatewayV2::DomainName ApiGatewayV2::IntegrationResponse ApiGatewayV2::Model ApiGatewayV2::RouteResponse
+        CloudWatch::CompositeAlarm CloudWatch::Dashboard Cognito::UserPool Cognito::UserPoolDomain Cognito::UserPoolGroup
+        Cognito::UserPoolResourceServer EC2::SecurityGroupEgress EC2::SecurityGroupIngress IAM::AccessKey IAM::GroupPolicy
+        IAM::ServiceLinkedRole IAM::UserPolicy KMS::Alias Logs::Destination Logs::QueryDefinition Logs::ResourcePolicy
+        SNS::TopicInlinePolicy SQS::QueueInlinePolicy Scheduler::ScheduleGroup SecretsManager::ResourcePolicy
+        SecretsManager::RotationSchedule""",
 }

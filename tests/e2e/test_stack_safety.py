@@ -169,3 +169,11 @@ def test_a_payload_format_version_may_be_a_number(api, stack):
     body["components"] = {"securitySchemes": {"a": {"type": "apiKey", "name": "a", "in": "header", "x-amazon-apigateway-authorizer": authorizer}}}
     stack.expect(of(A=resource("ApiGatewayV2::Api", Body=body)), CREATED)
     assert api("apigatewayv2").get_authorizers(ApiId=stack.ids()["A"])["Items"][0]["AuthorizerPayloadFormatVersion"] == "2.0"
+
+
+def test_a_resource_that_was_created_halfway_is_created_again(api, stack, name):
+    body = json.dumps(of(F=returning(1, FunctionName=name, ReservedConcurrentExecutions=-1)))
+    stack.id = api("cloudformation").create_stack(StackName=name, TemplateBody=body, DisableRollback=True)["StackId"]
+    assert stack.settled() == "CREATE_FAILED"
+    stack.expect(of(F=returning(2, FunctionName=name)), UPDATED)
+    assert api("lambda").invoke(FunctionName=name)["Payload"].read() == b"2"

@@ -20,8 +20,8 @@ SCHEMAS, RULES = (json.loads((ROOT / "services/cloudformation" / name).read_text
 MOST_USED = "Lambda::(Function|EventSourceMapping)$|Table|Bucket$|Queue$|Subscription|Rule$|Role$|RestApi|V2::Route"
 SELECTED = [kind for kind in CASES if re.search(os.environ.get("HEARTH_STACK_TYPES", MOST_USED), kind)]
 # The members of responses that differ between two equal resources.
-VOLATILE = re.compile(r"ResponseMetadata|RevisionId|Last(Modified|Update|Changed|Accessed|Processing|Decrease|Increase)|Creat(ed|ion|e)(Date|Time|At)"
-                      r"|NextRotation|NumberOfDecreases|StateTransitionReason", re.IGNORECASE)
+VOLATILE = re.compile(r"ResponseMetadata|RevisionId|Last(Modifi|Update|Changed|Accessed|Processing|Decrease|Increase)|Creat(ed|ion|e)(Date|Time|At)"
+                      r"|ItemCount|SizeBytes|KeyMaterialId|UpdatedTimestamp|TransitionedTimestamp|LastAuthorized|NextRotation|NumberOfDecreases|StateTransitionReason", re.IGNORECASE)
 BASE, FIRST, SECOND = range(3)
 
 
@@ -71,7 +71,7 @@ class Stack:
 
     def expect(self, template, status):
         found = self.deploy(template)
-        assert found == status, (self.name, found, self.failures())
+        assert found == status, " | ".join([self.name, found, *self.failures()])
 
     def ids(self):
         pages = self.calls.get_paginator("list_stack_resources").paginate(StackName=self.id)
@@ -107,6 +107,8 @@ def normalized(value):
     """A response without volatile members, and without empty ones: services report an unset value in several ways."""
     if isinstance(value, dict):
         members = {name: normalized(member) for name, member in value.items() if not VOLATILE.search(name)}
+        # The presence of this empty structure is the setting.
+        members.update({"EventBridgeConfiguration": True} if "EventBridgeConfiguration" in value else {})
         return {name: member for name, member in members.items() if member is not None} or None
     if isinstance(value, (list, tuple)):
         items = [normalized(item) for item in value]
@@ -126,16 +128,16 @@ def observe(api, case, stack, ids):
         except (botocore.exceptions.ClientError, IndexError) as error:
             text = f"missing: {type(error).__name__}"
         for key, id in own.items():
-            if re.fullmatch(r"[a-z0-9]{6,10}|.*[0-9a-f]{12}", id) and stack.name not in id.rsplit(":", 1)[-1]:
+            if re.fullmatch(r"[a-z0-9]{6,26}|.*[0-9a-f]{12}|.*:csc-\w+|us-east-1_\w+", id) and stack.name not in id.rsplit(":", 1)[-1]:
                 text = text.replace(id, f"<{key}>")
-        text = re.sub(rf"{stack.name}-[a-z]{number}-[a-z0-9]{{12}}", "<generated>", text, flags=re.IGNORECASE)
+        text = re.sub(rf"{stack.name}-([a-z]){number}-[a-z0-9]{{12}}", lambda found: f"<{found[1].upper().replace('Y', 'X')}>", text, flags=re.IGNORECASE)
         states[name] = text.replace(stack.name, "<stack>")
     return states
 
 
 def poison_of(case):
     schema = SCHEMAS[f"AWS::{case.kind}"]
-    if case.poison or "Tags" not in case.values:
+    if case.poison is not None or "Tags" not in case.values:
         return case.poison
     is_map = isinstance(case.values["Tags"][0], dict) or schema.get("has_tag_map")
     return {"Tags": {"aws:" + "k" * 200: "v"} if is_map else [{"Key": "aws:" + "k" * 200, "Value": "v"}]}

@@ -167,6 +167,18 @@ def test_sam(env, cluster, name, tmp_path):  # noqa: F811
     assert not left(cluster, name)
 
 
+def test_sam_deletes_nested_stacks(env, cluster, name, tmp_path):  # noqa: F811
+    sam, project = venv(SAM) / "bin/sam", Project(tmp_path, env, cluster, SAM_CLI_TELEMETRY="0")
+    (tmp_path / "child.yaml").write_text(f"Resources: {{Queue: {{Type: AWS::SQS::Queue, Properties: {{QueueName: {name}}}}}}}")
+    (tmp_path / "template.yaml").write_text(
+        "Transform: AWS::Serverless-2016-10-31\nResources: {Child: {Type: AWS::Serverless::Application, Properties: {Location: child.yaml}}}")
+    queues = lambda: cluster.client(service="sqs").list_queues(QueueNamePrefix=name).get("QueueUrls")
+    project.tell(sam, "deploy", "--stack-name", name, "--resolve-s3", "--capabilities", "CAPABILITY_IAM", "CAPABILITY_AUTO_EXPAND")
+    assert queues()
+    project.tell(sam, "delete", "--stack-name", name, "--no-prompts")
+    assert not queues()
+
+
 def test_cdk(node_tools, env, cluster, name, tmp_path):  # noqa: F811
     (tmp_path / "code").mkdir()
     code = tmp_path / "code" / "app.py"

@@ -55,6 +55,25 @@ impl Run<'_> {
         }
     }
 
+    /// Deletes the resources whose creation failed halfway in an operation without rollback, so that
+    /// this one can create them again. Returns those that failed.
+    pub(crate) async fn remove_incomplete(&self) -> Result<Failures, Error> {
+        let (mut incomplete, mut kept) = (Vec::new(), BTreeSet::new());
+        for (name, resource) in self.resources().iter() {
+            if resource.status == "CREATE_FAILED" && resource.physical.is_some() {
+                incomplete.push(name.clone());
+            } else {
+                kept.insert(name.clone());
+            }
+        }
+        let mut failures = Failures::new();
+        for name in incomplete {
+            let failure = self.remove(&Removal::Whole(name.clone()), &kept).await?;
+            failures.extend(failure.map(|reason| (name, reason)));
+        }
+        Ok(failures)
+    }
+
     /// Evaluates the conditional deletion policies of the resources that leave the stack. Earlier
     /// releases stored `Delete` for all of them.
     async fn refresh_policies(&self, kept: &BTreeSet<String>) -> Result<(), Error> {

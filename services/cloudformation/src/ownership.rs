@@ -12,6 +12,8 @@ use crate::types::Type;
 
 /// The digest of a property whose state in the service is not known. It equals no real digest.
 const UNKNOWN: &str = "?";
+/// The member of a handle with the id of the resource whose settings this one has overwritten.
+pub(crate) const PREDECESSOR: &str = "Predecessor";
 /// The most failed updates in a row that a record remembers.
 const ATTEMPTS_MAX: usize = 4;
 /// The properties to which other resources and clients add entries too, each with the member that

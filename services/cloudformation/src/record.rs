@@ -156,7 +156,9 @@ impl Run<'_> {
     ) -> Result<(), Error> {
         let is_overwritten = |(other, resource): &(&String, &Resource)| {
             let is_shared = |old: &Physical| {
-                ownership::without(kind, old.clone(), new).is_none_or(|left| left != *old)
+                let predecessor = new.handle.get(ownership::PREDECESSOR);
+                predecessor.is_some_and(|id| *id == old.id)
+                    || ownership::without(kind, old.clone(), new).is_none_or(|left| left != *old)
             };
             *other != name
                 && resource.kind == kind.name

@@ -72,6 +72,9 @@ impl Run<'_> {
         };
         let mut done: BTreeSet<String> = self.operation.skipped.iter().cloned().collect();
         let (mut busy, mut failures) = (BTreeSet::new(), Vec::new());
+        if !self.operation.is_rollback {
+            failures = self.remove_incomplete().await?;
+        }
         let mut steps: FuturesUnordered<Step<'_>> = FuturesUnordered::new();
         loop {
             let may_start = failures.is_empty() && !self.is_cancelled();

@@ -309,6 +309,16 @@ async fn bare_api(job: &Job<'_>, name: &str) -> Result<String, Failure> {
         None => {
             let mut input = job.properties.clone();
             input.insert("Name".to_owned(), name.into());
+            input.insert(
+                "ApiKeySource".to_owned(),
+                job.text("ApiKeySourceType").into(),
+            );
+            // Templates may have escaped media types.
+            let media_types = job.items("BinaryMediaTypes").iter();
+            let media_types = media_types.map(|one| text(one).replace("~1", "/"));
+            if job.is_due("BinaryMediaTypes") {
+                input.insert("BinaryMediaTypes".to_owned(), media_types.collect());
+            }
             let mut tags = job.tags();
             tags.extend(job.own_tags());
             input.insert("Tags".to_owned(), json!(tags));

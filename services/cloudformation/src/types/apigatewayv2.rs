@@ -21,6 +21,7 @@ const fn of_api(noun: &'static str, id: &'static str) -> Row {
     }
 }
 
+const AUTHORIZER: Row = of_api("Authorizer", "AuthorizerId");
 const STAGE: Row = of_api("Stage", "StageName");
 
 /// Builds the type of a part of an API's definition: name, row, attributes.
@@ -68,11 +69,14 @@ pub(super) const TYPES: &[Type] = &[
         of_api("Deployment", "DeploymentId"),
         ["DeploymentId"]
     ),
-    part!(
-        "AWS::ApiGatewayV2::Authorizer",
-        of_api("Authorizer", "AuthorizerId"),
-        ["AuthorizerId"]
-    ),
+    Type {
+        create: |job| Box::pin(create_authorizer(job)),
+        ..part!(
+            "AWS::ApiGatewayV2::Authorizer",
+            AUTHORIZER,
+            ["AuthorizerId"]
+        )
+    },
     part!(
         "AWS::ApiGatewayV2::Model",
         of_api("Model", "ModelId"),
@@ -218,4 +222,11 @@ async fn update_stage(job: &Job<'_>) -> Result<Physical, Failure> {
         .await?;
     }
     Ok(stage)
+}
+
+/// Creates an authorizer. A template may leave the identity sources out, and the operation may not.
+async fn create_authorizer(job: &Job<'_>) -> Result<Physical, Failure> {
+    let mut input = job.properties.clone();
+    input.entry("IdentitySource").or_insert_with(|| json!([]));
+    AUTHORIZER.create_of(job, input).await
 }

@@ -3,6 +3,8 @@
 
 use hearth_aws_protocol::shape::{Kind, Shape};
 use serde_json::{Map, Value};
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
 
 use crate::functions::{boolean, text};
 
@@ -56,7 +58,12 @@ pub(crate) fn to_shape(value: Value, shape: &Shape) -> Value {
             let parsed = value
                 .as_str()
                 .and_then(|text| hearth_core::json::from_str(text.trim()).ok());
-            parsed.filter(Value::is_number).unwrap_or(value)
+            let date = value
+                .as_str()
+                .filter(|_| matches!(shape.kind, Kind::Timestamp));
+            let date = date.and_then(|text| OffsetDateTime::parse(text, &Rfc3339).ok());
+            let seconds = date.map(|date| date.unix_timestamp().into());
+            parsed.filter(Value::is_number).or(seconds).unwrap_or(value)
         }
         Kind::Boolean => boolean(&value).map_or(value, Value::Bool),
     }

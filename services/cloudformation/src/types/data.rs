@@ -182,6 +182,7 @@ async fn update_secret(job: &Job<'_>) -> Result<Physical, Failure> {
             input.insert(name.to_owned(), "".into());
         }
     }
+    input.insert("ClientRequestToken".to_owned(), job.cx.uuid().into());
     input.remove("Type");
     job.call("secretsmanager", "UpdateSecret", input.into())
         .await?;

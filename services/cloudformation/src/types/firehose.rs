@@ -52,6 +52,7 @@ async fn update(job: &Job<'_>) -> Result<Physical, Failure> {
         let Some(new) = job.property(&name).filter(|_| job.changed.contains(&name)) else {
             continue;
         };
+        let new = with_defaults(new);
         let input = json!({
             "DeliveryStreamName": job.id(),
             "CurrentDeliveryStreamVersionId": version,
@@ -61,4 +62,23 @@ async fn update(job: &Job<'_>) -> Result<Physical, Failure> {
         job.call(SERVICE, "UpdateDestination", input).await?;
     }
     Ok(job.before.cloned().unwrap_or_default())
+}
+
+/// Returns a destination with the defaults of the members that it lacks, because an update keeps
+/// those.
+fn with_defaults(destination: &Value) -> Value {
+    let mut complete = json!({
+        "BufferingHints": { "IntervalInSeconds": 300, "SizeInMBs": 5 },
+        "CloudWatchLoggingOptions": { "Enabled": false },
+        "CompressionFormat": "UNCOMPRESSED",
+        "EncryptionConfiguration": { "NoEncryptionConfig": "NoEncryption" },
+        "ErrorOutputPrefix": "",
+        "FileExtension": "",
+        "Prefix": "",
+        "ProcessingConfiguration": { "Enabled": false, "Processors": [] },
+    });
+    for (name, value) in destination.as_object().into_iter().flatten() {
+        complete[name] = value.clone();
+    }
+    complete
 }

@@ -331,11 +331,14 @@ async fn attach(
     arn: &str,
     identities: &BTreeSet<(String, String)>,
 ) -> Result<(), Failure> {
-    job.note_handle(arn, json!({ "Identities": identities }));
-    for (noun, id) in identities {
+    let mut done = Vec::new();
+    job.note_handle(arn, Value::Null);
+    for identity @ (noun, id) in identities {
         let input = json!({ name_of(noun): id, "PolicyArn": arn });
         job.call(SERVICE, &format!("Attach{noun}Policy"), input)
             .await?;
+        done.push(identity);
+        job.note_handle(arn, json!({ "Identities": done }));
     }
     Ok(())
 }

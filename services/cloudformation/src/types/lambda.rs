@@ -227,6 +227,9 @@ async fn update_function(job: &Job<'_>) -> Result<Physical, Failure> {
     if job.changed.iter().any(is_of_configuration) {
         let mut input = configuration(job);
         input.insert("FunctionName".to_owned(), name.into());
+        if let Some(Value::Object(logging)) = input.get_mut("LoggingConfig") {
+            complete_logging(logging, name);
+        }
         job.update(SERVICE, "UpdateFunctionConfiguration", input)
             .await?;
         settled(job, name).await?;
@@ -247,6 +250,17 @@ async fn update_function(job: &Job<'_>) -> Result<Physical, Failure> {
     }
     settings(job, name).await?;
     job.unchanged().await
+}
+
+/// Adds the defaults to a logging configuration, because an update keeps the members that it lacks.
+fn complete_logging(logging: &mut Map<String, Value>, function: &str) {
+    let group = format!("/aws/lambda/{function}");
+    logging.entry("LogGroup").or_insert_with(|| group.into());
+    if logging.entry("LogFormat").or_insert_with(|| "Text".into()) == "JSON" {
+        for level in ["ApplicationLogLevel", "SystemLogLevel"] {
+            logging.entry(level).or_insert_with(|| "INFO".into());
+        }
+    }
 }
 
 /// Waits until a function is ready, and returns its ARN.

@@ -99,7 +99,10 @@ async fn set_attributes(
     place: &Value,
     names: &[&str],
 ) -> Result<(), Failure> {
-    for name in names.iter().filter(|name| job.changed.contains(**name)) {
+    // A role cannot be unset. Only subscriptions that require one use it.
+    let is_due =
+        |name: &str| job.is_due(name) && !(name == "SubscriptionRoleArn" && job.is_removed(name));
+    for name in names.iter().filter(|name| is_due(name)) {
         let mut input = place.clone();
         input["AttributeName"] = (*name).into();
         input["AttributeValue"] = job.text(name).unwrap_or_default().into();

@@ -8,6 +8,7 @@ use super::job::{member, physical};
 use super::{Job, patches};
 use crate::documents::Physical;
 use crate::functions::text;
+use crate::ownership::PREDECESSOR;
 
 /// The members of a deployment's `StageDescription` that are properties of stages too.
 const OF_STAGES: [&str; 9] = [
@@ -78,7 +79,7 @@ pub(super) async fn create_deployment(job: &Job<'_>) -> Result<Physical, Failure
     let response = job.call(SERVICE, "CreateDeployment", input.into()).await?;
     let id = member(&response, "id");
     handle["DeploymentId"] = id.as_str().into();
-    handle["PreviousDeploymentId"] = previous.into();
+    handle[PREDECESSOR] = previous.into();
     let deployment = physical(id.as_str(), json!({ "DeploymentId": id }), handle);
     job.note(&deployment);
     describe_stage(job).await?;
@@ -150,9 +151,7 @@ async fn release_stage(job: &Job<'_>, stage: Value, previous: &Value) -> Result<
 /// Deletes a deployment with its stage. A rollback leaves a stage that existed before.
 pub(super) async fn delete_deployment(job: &Job<'_>) -> Result<(), Failure> {
     let handle = job.unchanged().await?.handle;
-    let previous = handle
-        .get("PreviousDeploymentId")
-        .filter(|_| job.stack.is_rollback);
+    let previous = handle.get(PREDECESSOR).filter(|_| job.stack.is_rollback);
     release_stage(job, stage_in(&handle), previous.unwrap_or(&Value::Null)).await?;
     job.remove(SERVICE, "DeleteDeployment", handle.into()).await
 }

@@ -203,7 +203,12 @@ pub(super) async fn update_table(job: &Job<'_>) -> Result<Physical, Failure> {
         .collect::<Vec<_>>()
     {
         change["TableName"] = name.into();
-        job.call("dynamodb", "UpdateTable", change).await?;
+        let ends_encryption = change["SSESpecification"]["Enabled"] == false;
+        match job.call("dynamodb", "UpdateTable", change).await {
+            // A server that cannot change the encryption sees a call without changes.
+            Err(failure) if ends_encryption && failure.message.starts_with("At least one of") => {}
+            response => drop(response?),
+        }
         active_table(job, name).await?;
     }
     table_settings(job, name).await
@@ -213,18 +218,17 @@ pub(super) async fn update_table(job: &Job<'_>) -> Result<Physical, Failure> {
 fn setting_changes(job: &Job<'_>, current: &Value, desired: &Value) -> Vec<Value> {
     let mut changes = Vec::new();
     let is_protected = desired["DeletionProtectionEnabled"] == true;
-    let is_changed = ["DeletionProtectionEnabled", "Replicas"]
-        .iter()
-        .any(|name| job.changed.contains(*name));
-    if is_changed && is_protected != (current["DeletionProtectionEnabled"] == true) {
+    // A global table has some settings in its replica.
+    let is_changed = |name: &str| job.changed.contains(name) || job.changed.contains("Replicas");
+    if is_changed("DeletionProtectionEnabled")
+        && is_protected != (current["DeletionProtectionEnabled"] == true)
+    {
         changes.push(json!({ "DeletionProtectionEnabled": is_protected }));
     }
     let class = current["TableClassSummary"]["TableClass"].as_str();
-    if desired["TableClass"]
-        .as_str()
-        .is_some_and(|wanted| wanted != class.unwrap_or("STANDARD"))
-    {
-        changes.push(json!({ "TableClass": desired["TableClass"] }));
+    let wanted = desired["TableClass"].as_str().unwrap_or("STANDARD");
+    if is_changed("TableClass") && wanted != class.unwrap_or("STANDARD") {
+        changes.push(json!({ "TableClass": wanted }));
     }
     let is_encrypted = desired["SSESpecification"]["Enabled"] == true;
     if job.changed.contains("SSESpecification")
@@ -233,7 +237,12 @@ fn setting_changes(job: &Job<'_>, current: &Value, desired: &Value) -> Vec<Value
         changes.push(json!({ "SSESpecification": { "Enabled": is_encrypted } }));
     }
     if job.changed.contains("OnDemandThroughput") && desired["BillingMode"] == "PAY_PER_REQUEST" {
-        changes.push(json!({ "OnDemandThroughput": desired["OnDemandThroughput"] }));
+        // The service keeps a limit that it does not get, and -1 removes one.
+        let limit = |name: &str| desired["OnDemandThroughput"][name].as_i64().unwrap_or(-1);
+        let limits = NUMBERS[2..]
+            .iter()
+            .map(|name| ((*name).to_owned(), limit(name).into()));
+        changes.push(json!({ "OnDemandThroughput": limits.collect::<Map<String, Value>>() }));
     }
     let view = |table: &Value| {
         let stream = &table["StreamSpecification"];

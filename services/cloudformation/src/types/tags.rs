@@ -4,7 +4,7 @@ use hearth_kit::Failure;
 use serde_json::{Value, json};
 
 use super::Job;
-use super::reading::{as_tags, is_filled};
+use super::reading::as_tags;
 use crate::documents::Physical;
 use crate::functions::text;
 
@@ -162,7 +162,7 @@ pub(crate) async fn reconcile(job: &Job<'_>, physical: &Physical) -> Result<(), 
             return Ok(());
         }
         let mut response = job.call(service, operations.list, input.clone()).await?;
-        response.retain(|name, value| name.eq_ignore_ascii_case("Tags") && is_filled(value));
+        response.retain(|name, _| ["TagList", "Tags", "tags"].contains(&name.as_str()));
         let current = as_tags(response.values().next().unwrap_or(&Value::Null), true);
         let keys = current.as_object().into_iter().flat_map(|tags| tags.keys());
         let is_stale = |key: &&String| {
