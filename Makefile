@@ -166,7 +166,7 @@ test-sdks: runtimes
 	$(call install_runtimes,nodejs22.x)
 	$(PYTEST) $(SDKS:%=tests/e2e/test_%.py)
 
-# `make test` has only the most used resource types.
+# `make test` has only four resource types.
 test-stacks: runtimes
 	HEARTH_STACK_TYPES=. $(PYTEST) -s tests/e2e/test_stack_updates.py
 

@@ -4,7 +4,7 @@ import json
 
 import pytest
 from harness import ROLE, until, zipped
-from stack_cases import TABLE, allow, att, capacity, key, openapi, ref, resource, trust
+from stack_cases import TABLE, allow, att, capacity, filters, key, openapi, ref, resource, trust
 from test_stack_updates import Services, Stack
 
 CREATED, UPDATED, ROLLED_BACK = "CREATE_COMPLETE", "UPDATE_COMPLETE", "UPDATE_ROLLBACK_COMPLETE"
@@ -31,7 +31,7 @@ def broken(*after):
 
 
 def function(code, **more):
-    return resource("Lambda::Function", Runtime="python3.11", Handler="index.handler", Role=ROLE, Code={"ZipFile": code}, **more)
+    return resource("Lambda::Function", Runtime="python3.11", Handler="index.handler", Code={"ZipFile": code}, **{"Role": ROLE, **more})
 
 
 def returning(value, **more):
@@ -47,6 +47,17 @@ def test_a_function_whose_update_fails_keeps_its_code_and_layers(api, stack, nam
         assert [one["Arn"] for one in api("lambda").get_function_configuration(FunctionName=stack.ids()["F"])["Layers"]] == [layer]
     stack.expect(of(F=returning(1)), UPDATED)
     assert not api("lambda").get_function_configuration(FunctionName=stack.ids()["F"]).get("Layers")
+
+
+def test_a_mapping_loses_its_filter(api, stack):
+    def template(**more):
+        mapping = resource("Lambda::EventSourceMapping", FunctionName=ref("F"), EventSourceArn=att("Q"), **more)
+        return of(R=resource("IAM::Role", AssumeRolePolicyDocument=trust("lambda"), Policies=[{"PolicyName": "p", "PolicyDocument": allow("sqs:*")}]),
+                  F=returning(1, Role=att("R")), Q=resource("SQS::Queue"), M=mapping)
+
+    stack.expect(template(FilterCriteria=filters("a")), CREATED)
+    stack.expect(template(), UPDATED)
+    assert "FilterCriteria" not in api("lambda").get_event_source_mapping(UUID=stack.ids()["M"])
 
 
 def test_an_alias_loses_its_weights_and_its_provisioned_concurrency(api, stack):

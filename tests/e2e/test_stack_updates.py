@@ -2,7 +2,7 @@
 
 A stack has one resource for each property of a type (`stack_cases.py`). The property is added, changed and removed, and each of these steps
 first fails twice: in the resource itself and in a later one. Then the logical ids change, and the stacks are deleted with both policies.
-`make test` has the most used types, and `make test-stacks` has all. HEARTH_STACK_TYPES selects types by a regular expression."""
+`make test` has four types, and `make test-stacks` has all. HEARTH_STACK_TYPES selects types by a regular expression."""
 
 import concurrent.futures
 import datetime
@@ -17,8 +17,8 @@ from harness import ROOT, Cluster, until
 from stack_cases import CASES, WITHOUT_CASE, shared_template
 
 SCHEMAS, RULES = (json.loads((ROOT / "services/cloudformation" / name).read_text()) for name in ("types.json", "rules.json"))
-MOST_USED = "Lambda::(Function|EventSourceMapping)$|Table|Bucket$|Queue$|Subscription|Rule$|Role$|RestApi|V2::Route"
-SELECTED = [kind for kind in CASES if re.search(os.environ.get("HEARTH_STACK_TYPES", MOST_USED), kind)]
+IN_MAKE_TEST = "DynamoDB::Table|Events::Rule|SNS::Subscription|V2::Route"
+SELECTED = [kind for kind in CASES if re.search(os.environ.get("HEARTH_STACK_TYPES", IN_MAKE_TEST), kind)]
 # The members of responses that differ between two equal resources.
 VOLATILE = re.compile(r"ResponseMetadata|RevisionId|Last(Modifi|Update|Changed|Accessed|Processing|Decrease|Increase)|Creat(ed|ion|e)(Date|Time|At)"
                       r"|ItemCount|SizeBytes|KeyMaterialId|UpdatedTimestamp|TransitionedTimestamp|LastAuthorized|NextRotation|NumberOfDecreases|StateTransitionReason", re.IGNORECASE)

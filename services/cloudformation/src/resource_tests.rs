@@ -72,6 +72,36 @@ fn a_taken_bucket_stays_as_it_was() {
 }
 
 #[test]
+fn a_setting_that_the_server_lacks_is_named_and_leaves_no_bucket() {
+    block_on(async {
+        let exists = Arc::new(Mutex::new(false));
+        let state = Arc::clone(&exists);
+        let memory = Memory::serving(1_000_000, vec![crate::service()], move |_, request| {
+            let mut exists = state.lock().unwrap();
+            let status = match (request.method().as_str(), request.uri().query()) {
+                (_, Some("cors")) => 501,
+                (method @ ("PUT" | "DELETE"), None) => {
+                    *exists = method == "PUT";
+                    200
+                }
+                _ if *exists => 200,
+                _ => 404,
+            };
+            let response = Response::builder().status(status);
+            response.body(Bytes::new()).unwrap()
+        });
+        let cx = memory.context(&"123456789012".parse().unwrap());
+        let properties = json!({ "BucketName": "b", "CorsConfiguration": { "CorsRules": [] } });
+        let bucket = json!({ "B": { "Type": "AWS::S3::Bucket", "Properties": properties } });
+        assert_eq!(create(&cx, bucket).await, "ROLLBACK_COMPLETE");
+        let events = call(&cx, "DescribeStackEvents", json!({ "StackName": "s" })).await;
+        let events = json!(events).to_string();
+        assert!(events.contains("does not implement CorsConfiguration"));
+        assert!(!*exists.lock().unwrap());
+    });
+}
+
+#[test]
 fn a_custom_resource_gets_a_secret_that_is_not_stored() {
     block_on(async {
         let (cx, _) = platform();

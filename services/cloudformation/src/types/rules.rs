@@ -61,7 +61,7 @@ impl Type {
     pub(crate) fn rules(&self) -> &'static Rules {
         static EMPTY: LazyLock<Rules> = LazyLock::new(Rules::default);
         static ALL: LazyLock<BTreeMap<String, Rules>> = LazyLock::new(|| {
-            serde_json::from_str(include_str!("../../rules.json"))
+            hearth_core::json::from_str(include_str!("../../rules.json"))
                 .expect("the file is part of the crate: a test reads it")
         });
         ALL.get(self.name).unwrap_or(&EMPTY)
