@@ -175,6 +175,16 @@ def deploy(client, name, resources, **members):
     return until(status, "the stack")
 
 
+def test_the_key_of_a_table_in_a_template_controls_the_access(root, name):
+    key = root("kms").create_key()["KeyMetadata"]["KeyId"]
+    table = {"TableName": name, "BillingMode": "PAY_PER_REQUEST", "SSESpecification": {"SSEEnabled": True, "KMSMasterKeyId": key},
+             "KeySchema": [{"AttributeName": "id", "KeyType": "HASH"}], "AttributeDefinitions": [{"AttributeName": "id", "AttributeType": "S"}]}
+    deploy(root("cloudformation"), name, {"T": {"Type": "AWS::DynamoDB::Table", "Properties": table}})
+    assert root("dynamodb").scan(TableName=name)["Count"] == 0
+    root("kms").disable_key(KeyId=key)
+    assert "KMS key" in error_of(root("dynamodb").scan, TableName=name)[1]
+
+
 def test_a_stack_keeps_the_tags_of_its_session(cluster, root, name):
     trust = policy({"Effect": "Allow", "Principal": {"AWS": ACCOUNT}, "Action": ["sts:AssumeRole", "sts:TagSession"]})
     role = create_role(cluster, {"AWS": ACCOUNT}, allow(), deny("sqs:*", **equals("aws:PrincipalTag/level", "low")), name=name)

@@ -85,7 +85,12 @@ fn table_input(job: &Job<'_>, name: &str) -> Map<String, Value> {
     }
     if let Some(encryption) = job.property("SSESpecification") {
         let enabled = encryption.get("SSEEnabled").map(text).as_deref() == Some("true");
-        input.insert("SSESpecification".to_owned(), json!({ "Enabled": enabled }));
+        let mut settings = json!({ "Enabled": enabled });
+        if let Some(key) = encryption.get("KMSMasterKeyId").filter(|_| enabled) {
+            settings["SSEType"] = "KMS".into();
+            settings["KMSMasterKeyId"] = key.clone();
+        }
+        input.insert("SSESpecification".to_owned(), settings);
     }
     input
 }
@@ -231,10 +236,16 @@ fn setting_changes(job: &Job<'_>, current: &Value, desired: &Value) -> Vec<Value
         changes.push(json!({ "TableClass": wanted }));
     }
     let is_encrypted = desired["SSESpecification"]["Enabled"] == true;
-    if job.changed.contains("SSESpecification")
-        && is_encrypted != (current["SSEDescription"]["Status"] == "ENABLED")
-    {
-        changes.push(json!({ "SSESpecification": { "Enabled": is_encrypted } }));
+    let key = current["SSEDescription"]["KMSMasterKeyArn"]
+        .as_str()
+        .unwrap_or_default();
+    let wanted_key = desired["SSESpecification"]["KMSMasterKeyId"].as_str();
+    if job.changed.contains("SSESpecification") {
+        if wanted_key.is_some_and(|wanted| !key.ends_with(wanted)) {
+            changes.push(json!({ "SSESpecification": desired["SSESpecification"] }));
+        } else if is_encrypted != (current["SSEDescription"]["Status"] == "ENABLED") {
+            changes.push(json!({ "SSESpecification": { "Enabled": is_encrypted } }));
+        }
     }
     if job.changed.contains("OnDemandThroughput") && desired["BillingMode"] == "PAY_PER_REQUEST" {
         // The service keeps a limit that it does not get, and -1 removes one.
