@@ -14,7 +14,7 @@ const CACHE_MAX_BYTES: usize = 256 << 10;
 /// The most Unicode classes of a pattern. The parser builds a table of kilobytes for each.
 const UNICODE_CLASSES_MAX: usize = 64;
 /// The most classes of a case-insensitive pattern with ranges beyond ASCII. The parser folds each
-/// character of a range, which takes milliseconds.
+/// character of a range, which takes milliseconds. Each operand of a set operation is a class.
 const FOLDED_CLASSES_MAX: usize = 16;
 /// The largest product of positions and capture groups, which is the size of a search's tables.
 const SLOTS_MAX: usize = 100_000;
@@ -122,7 +122,7 @@ fn has_too_many_classes(pattern: &str) -> bool {
     });
     let is_wide = !pattern.is_ascii() || unicode + count(&[r"\x{", r"\u", r"\U"]) > 0;
     unicode > UNICODE_CLASSES_MAX
-        || ignores_case && is_wide && unicode + count(&["["]) > FOLDED_CLASSES_MAX
+        || ignores_case && is_wide && unicode + count(&["[", "&&", "--", "~~"]) > FOLDED_CLASSES_MAX
 }
 
 /// Returns the number of positions that a search may be at simultaneously.
@@ -191,7 +191,9 @@ mod tests {
     fn large_patterns_are_rejected() {
         let folded = format!("(?i){}", r"[\x{0}-\x{10FFFF}]".repeat(100));
         let groups = "(a?)".repeat(1_000);
-        for pattern in ["(a{1000}){1000}", &r"\pL".repeat(100), &folded, &groups] {
+        let operands = format!("(?i)[{}a]", "a-\u{10ffff}&&".repeat(100));
+        let unicode = r"\pL".repeat(100);
+        for pattern in ["(a{1000}){1000}", &unicode, &folded, &operands, &groups] {
             assert!(matches!(Regex::new(pattern), Err(Error::CompiledTooBig(_))));
         }
     }

@@ -43,9 +43,11 @@ impl SourceSupport for OfGateway {
             Err(failure) => {
                 let (pipe, code) = (&batch.pipe.arn, &failure.code);
                 let kind = error_type(&failure);
+                // Other messages may quote events.
+                let denial = code.contains("AccessDenied").then_some(failure.message.as_str());
                 warn!(
                     pipe,
-                    code, kind, "a pipe cannot pass events on, and they come again"
+                    code, kind, denial, "a pipe cannot pass events on, and they come again"
                 );
                 match failure.is_passing() {
                     true => Passed::Refused,

@@ -142,6 +142,10 @@ pub(super) async fn validate(
     if call.operation == "StartStreamEncryption" {
         resolve(cx, call.service, call.input.required("KeyId")?).await?;
     }
+    // Old records follow the stream's current key, so removing or replacing it is like reading them.
+    if let Some(stream) = resource.filter(|_| call.operation.ends_with("StreamEncryption")) {
+        check(app, cx, stream, KeyUse::Decrypt).await?;
+    }
     let Some(settings) = call.input.get_mut("SSESpecification") else {
         return Ok(());
     };

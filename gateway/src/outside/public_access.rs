@@ -2,6 +2,8 @@
 //! only the gateway evaluates policies. Source:
 //! <https://docs.aws.amazon.com/AmazonS3/latest/userguide/access-control-block-public-access.html>
 
+use std::net::IpAddr;
+
 use hearth_aws_protocol::ApiError;
 use hearth_core::policy::{Effect, Policy, Principal, Statement};
 
@@ -20,13 +22,25 @@ const FIXING_KEYS: &str = "aws:principalaccount aws:principalarn aws:principalor
 const FIXING_OPERATORS: &str =
     "ArnEquals ArnLike IpAddress StringEquals StringEqualsIgnoreCase StringLike";
 
+/// Whether the value of a condition is not fixed: it has a wildcard or a variable, matches anonymous
+/// clients, or is a range of IP addresses wider than /8 (IPv4) or /32 (IPv6).
+fn is_open(value: &str) -> bool {
+    let is_wide = value.split_once('/').is_some_and(|(address, bits)| {
+        match (address.parse(), bits.parse::<u8>()) {
+            (Ok(IpAddr::V4(_)), Ok(bits)) => bits < 8,
+            (Ok(IpAddr::V6(_)), Ok(bits)) => bits < 32,
+            _ => false,
+        }
+    });
+    is_wide || value.contains(['*', '?', '$']) || value.eq_ignore_ascii_case("anonymous")
+}
+
 fn is_public(statement: &Statement) -> bool {
     let is_for_all = match &statement.principal {
         Some(Principal::Named(kinds)) => kinds.values().any(|all| all.iter().any(|one| one == "*")),
         // A statement without `Principal` has `NotPrincipal`.
         Some(Principal::Everybody(_)) | None => true,
     };
-    let is_open = |value: &str| value.starts_with(['*', '$']) || value.ends_with("/0");
     let conditions = statement.condition.iter();
     let mut keys = conditions
         .filter(|(operator, _)| FIXING_OPERATORS.split(' ').any(|one| one == *operator))
@@ -56,4 +70,19 @@ pub(crate) async fn check(
         )));
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_fixed_values_restrict_a_public_statement() {
+        for value in ["*", "a*", "anonymou?", "Anonymous", "${x}", "0.0.0.0/1", "::/16"] {
+            assert!(is_open(value), "{value}");
+        }
+        for value in ["10.0.0.0/8", "2001:db8::/32", "arn:aws:iam::1:role/1", "vpc-1"] {
+            assert!(!is_open(value), "{value}");
+        }
+    }
 }

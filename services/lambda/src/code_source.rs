@@ -152,7 +152,7 @@ fn count(cx: &Context, bytes: u64) -> Result<(), ApiError> {
 }
 
 /// Checks that the caller may read the object, which is read with the operator's key: the caller asks
-/// S3 for the head of the object.
+/// S3 for its first byte. Unlike a HEAD, that needs the object's KMS key.
 async fn check(cx: &Context, object: ObjectName<'_>) -> Result<(), ApiError> {
     if !lambda(cx).events.services.has(Service::S3) {
         let service = Service::S3;
@@ -163,13 +163,14 @@ async fn check(cx: &Context, object: ObjectName<'_>) -> Result<(), ApiError> {
     let version = object.version.map(encoded);
     let version = version.map_or_else(String::new, |version| format!("?versionId={version}"));
     let bucket = encoded(object.bucket);
-    let head = Request::head(format!("/{bucket}/{}{version}", key.join("/")));
+    let request = Request::get(format!("/{bucket}/{}{version}", key.join("/")));
+    let request = request.header(http::header::RANGE, "bytes=0-0");
     let no_key = || {
         let (bucket, key) = (object.bucket.to_owned(), object.key.to_owned());
         refusal(ServiceError::BadKey { bucket, key }, object)
     };
-    let head = head.body(Bytes::new()).map_err(|_| no_key())?;
-    match cx.platform.send(cx, "s3", head).await {
+    let request = request.body(Bytes::new()).map_err(|_| no_key())?;
+    match cx.platform.send(cx, "s3", request).await {
         // The request for the object itself has the text of the server's errors.
         Ok(_) => Ok(()),
         Err(failure) if failure.status == 403 => {
@@ -178,8 +179,16 @@ async fn check(cx: &Context, object: ObjectName<'_>) -> Result<(), ApiError> {
         Err(failure) if failure.is_passing() => Err(ApiError::service_unavailable(
             "Code cannot be read from S3. Try again.",
         )),
-        Err(_) => Err(no_key()),
+        Err(failure) if failure.code.is_empty() => Err(no_key()),
+        Err(failure) => Err(s3_error(&failure.code, &failure.message)),
     }
+}
+
+fn s3_error(code: &str, message: &str) -> ApiError {
+    ApiError::new(
+        codes::INVALID_PARAMETER_VALUE,
+        format!("Error occurred while GetObject. S3 Error Code: {code}. S3 Error Message: {message}"),
+    )
 }
 
 fn denied(object: ObjectName<'_>, code: &str, message: &str) -> ApiError {
@@ -192,14 +201,6 @@ fn denied(object: ObjectName<'_>, code: &str, message: &str) -> ApiError {
 
 /// Returns AWS's texts where S3 itself reported the error.
 fn refusal(error: ServiceError, object: ObjectName<'_>) -> ApiError {
-    let at_s3 = |code: &str, message: &str| {
-        ApiError::new(
-            codes::INVALID_PARAMETER_VALUE,
-            format!(
-                "Error occurred while GetObject. S3 Error Code: {code}. S3 Error Message: {message}"
-            ),
-        )
-    };
     match &error {
         ServiceError::Refused { code, message, .. } if code == "AccessDenied" => {
             denied(object, code, message)
@@ -207,9 +208,9 @@ fn refusal(error: ServiceError, object: ObjectName<'_>) -> ApiError {
         ServiceError::Refused { code, message, .. }
             if !code.is_empty() && !error.is_retryable() =>
         {
-            at_s3(code, message)
+            s3_error(code, message)
         }
-        ServiceError::BadKey { .. } => at_s3("NoSuchKey", "The specified key does not exist."),
+        ServiceError::BadKey { .. } => s3_error("NoSuchKey", "The specified key does not exist."),
         ServiceError::NotConfigured { .. } => ApiError::new(
             codes::INVALID_PARAMETER_VALUE,
             format!("Code cannot be read from S3: {error}"),

@@ -3,7 +3,7 @@
 //! becomes a multipart upload.
 
 use std::ops::RangeInclusive;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -14,6 +14,7 @@ use hearth_aws_client::{Body, Service};
 use hearth_aws_protocol::{ApiError, ErrorCode};
 use hearth_kit::{Asked, Context};
 use hearth_lambda::errors::too_busy;
+use hearth_routing::Share;
 use http::header::{ACCESS_CONTROL_REQUEST_METHOD, CONTENT_TYPE, ETAG, LOCATION, ORIGIN, VARY};
 use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
@@ -72,13 +73,14 @@ impl FormRequest<'_> {
         seen: &mut Seen,
     ) -> Result<Response<Body>, ApiError> {
         let app = self.app;
-        let unauthenticated = app
-            .admission
-            .unauthenticated
-            .take(FIELDS_MAX_BYTES)
-            .ok_or_else(too_busy)?;
+        let unauthenticated = app.admission.unauthenticated.empty_share();
+        let field_memory = &Mutex::new(Some(unauthenticated));
         let allowance = &AtomicUsize::new(FIELDS_MAX_BYTES);
-        let frames = frames(body, allowance, app.options.body_idle_timeout.0);
+        let frames = frames(body, allowance, app.options.body_idle_timeout.0).map(|frame| {
+            let (frame, share) = (frame?, field_memory.lock().unwrap_or_else(PoisonError::into_inner));
+            let is_charged = share.as_ref().is_none_or(|share| share.grow(frame.len()));
+            is_charged.then_some(frame).ok_or_else(too_busy)
+        });
         let mut form = Multipart::new(frames, boundary);
         let fields = tokio::time::timeout(app.options.body_timeout.0, read_fields(&mut form));
         let (mut fields, file) = fields.await.map_err(malformed)??;
@@ -107,15 +109,11 @@ impl FormRequest<'_> {
             headers: fields.headers()?,
         };
         request.authorize(app, &cx).await?;
-        let _memory = self
-            .client
-            .memory
-            .take(2 * PART_BYTES)
-            .ok_or_else(too_busy)?;
-        drop(unauthenticated);
+        *field_memory.lock().unwrap_or_else(PoisonError::into_inner) = None;
         let file = FileReader {
             field: file,
             allowance,
+            memory: self.client.memory.empty_share(),
             sizes,
             bytes: 0,
             is_complete: false,
@@ -268,6 +266,9 @@ async fn read_fields<'a>(form: &mut Multipart<'a>) -> Result<(FormFields, Field<
 struct FileReader<'a, 'b> {
     field: Field<'a>,
     allowance: &'b AtomicUsize,
+    /// The memory of the largest part so far and of its copy. It grows as bytes arrive, so an idle
+    /// client holds none.
+    memory: Share,
     /// The allowed sizes, and the bytes so far.
     sizes: RangeInclusive<u64>,
     bytes: u64,
@@ -282,6 +283,9 @@ impl FileReader<'_, '_> {
             self.allowance.store(FIELDS_MAX_BYTES, Relaxed);
             match self.field.chunk().await.map_err(malformed)? {
                 Some(chunk) => {
+                    if self.bytes < PART_BYTES as u64 && !self.memory.grow(2 * chunk.len()) {
+                        return Err(too_busy());
+                    }
                     self.bytes += chunk.len() as u64;
                     part.extend_from_slice(&chunk);
                 }

@@ -7,7 +7,7 @@ pub(super) mod website;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use hearth_aws_protocol::ApiError;
+use hearth_aws_protocol::{ApiError, ErrorCode};
 use hearth_core::policy::{KNOWN, Request};
 use hearth_kit::authority::Facts;
 use hearth_kit::{Asked, Caller, Context, Judge, Permissions, Question};
@@ -54,9 +54,21 @@ impl AnonymousClient<'_> {
         hearth_s3events::policy_of(&cx, self.bucket)
             .await?
             .ok_or_else(denied)?;
+        // Otherwise anybody could have any object served as a page.
+        let mut parameters = self.head.uri.query().unwrap_or_default().split('&');
+        let decode = |text| percent_encoding::percent_decode_str(text).decode_utf8_lossy();
+        if parameters.any(|one| decode(one).to_ascii_lowercase().starts_with("response-")) {
+            let text = "Request specific response headers cannot be used for anonymous GET requests.";
+            return Err(ApiError::new(ErrorCode::new("InvalidRequest", 400), text));
+        }
         let mut facts = Facts::of_anybody(caller.source, (&cx.region, app.unix_ms()));
         facts.add("aws:principaltype", "Anonymous");
-        facts.add("aws:principalaccount", "anonymous");
+        for key in ["aws:principalaccount", "aws:userid"] {
+            facts.add(key, "anonymous");
+        }
+        for key in ["s3:authtype", "s3:signatureage", "s3:signatureversion"] {
+            facts.add(KNOWN, key);
+        }
         for key in ["aws:resourceaccount", "s3:resourceaccount"] {
             facts.add(key, caller.account.as_str());
         }

@@ -15,6 +15,9 @@ use super::refusal::Refusal;
 /// The content codings that clients can decode. API Gateway drops other values from a response.
 const KNOWN_CODINGS: [&str; 5] = ["br", "compress", "deflate", "gzip", "zstd"];
 
+/// The most that decompression adds to a body. The memory budget is charged for the size as sent.
+const GROWTH_MAX_BYTES: usize = 3 << 20;
+
 /// Whether a `Content-Encoding` says that the body is compressed.
 pub(super) fn is_compressed(value: &HeaderValue) -> bool {
     let mut codings = value.to_str().unwrap_or_default().split(',');
@@ -24,7 +27,7 @@ pub(super) fn is_compressed(value: &HeaderValue) -> bool {
 /// Decompresses a body in `gzip` or `deflate`. Returns `None` for an empty body or another coding.
 ///
 /// # Errors
-/// The status 415 for invalid data, and 413 if the result is larger than a body may be.
+/// The status 415 for invalid data, and 413 if the result is larger than a body may be or grew too much.
 pub(super) fn decompress(headers: &HeaderMap, body: &[u8]) -> Result<Option<Bytes>, Refusal> {
     let coding = headers.get(CONTENT_ENCODING).filter(|_| !body.is_empty());
     let decoder: Box<dyn Read> = match coding
@@ -35,7 +38,8 @@ pub(super) fn decompress(headers: &HeaderMap, body: &[u8]) -> Result<Option<Byte
         Some(b"deflate") => Box::new(ZlibDecoder::new(body)),
         _ => return Ok(None),
     };
-    let (mut plain, max_bytes) = (Vec::new(), Front::API_BODY_MAX_BYTES);
+    let max_bytes = Front::API_BODY_MAX_BYTES.min(body.len() + GROWTH_MAX_BYTES);
+    let mut plain = Vec::new();
     let read = decoder.take(max_bytes as u64 + 1).read_to_end(&mut plain);
     if read.map_err(|_| Refusal::unsupported_type())? > max_bytes {
         return Err(Refusal::too_large());
@@ -102,7 +106,7 @@ mod tests {
 
     #[test]
     fn a_body_is_decompressed_only_up_to_the_limit() {
-        for (bytes, is_accepted) in [(100, true), (Front::API_BODY_MAX_BYTES + 1, false)] {
+        for (bytes, is_accepted) in [(100, true), (4 << 20, false)] {
             let plain = Bytes::from(vec![b'a'; bytes]);
             let mut response = Response::new(plain.clone());
             compress(&mut response, "gzip", 0);
