@@ -91,7 +91,7 @@ pub enum ControlRequest {
         /// The limit.
         reserved: Option<u32>,
     },
-    /// Changes a function's tags. The reply is [`ControlReply::Done`].
+    /// Changes a function's tags. The reply is the function.
     TagFunction {
         /// The owner.
         account: AccountId,

@@ -355,8 +355,7 @@ pub struct Function {
     /// The other settings of the function, its versions and aliases.
     #[serde(default, skip_serializing_if = "Attached::is_empty")]
     pub attached: Attached,
-    /// Log index of the newest change of versions, aliases, provisioned concurrency or other
-    /// settings.
+    /// Log index of the newest change of versions, aliases, concurrency, tags or other settings.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub changed: u64,
 }

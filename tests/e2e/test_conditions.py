@@ -48,6 +48,7 @@ def test_a_revoked_permission_stops_the_next_invocation(cluster, client, root, n
         assert is_denied(user.lambda_.invoke, FunctionName=name)
         restore()
 
+
 def test_keys_of_the_request_decide(cluster, client, root, name):
     create(client, name, HANDLER)
     topic = root("sns").create_topic(Name=name)["TopicArn"]

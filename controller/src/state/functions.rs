@@ -218,9 +218,11 @@ impl Functions {
         name: &FunctionName,
         reserved: Option<u32>,
         revision_id: &str,
+        index: u64,
     ) -> Option<Function> {
         self.edit(account, name, |function| {
             function.reserved_concurrency = reserved;
+            function.changed = index;
             revision_id.clone_into(&mut function.latest.revision_id);
             function.clone()
         })
@@ -228,21 +230,19 @@ impl Functions {
 
     pub(super) fn tag(
         &mut self,
-        region: &str,
         account: &AccountId,
         name: &FunctionName,
-        (set, remove, revision_id): (&BTreeMap<String, String>, &[String], &str),
-    ) -> Result<()> {
-        let function = self.find(region, account, name)?;
-        let mut tags = function.tags.clone();
-        tags.retain(|key, _| !remove.contains(key));
-        tags.extend(set.clone());
+        tags: BTreeMap<String, String>,
+        revision_id: &str,
+        index: u64,
+    ) -> Result<Option<Function>> {
         check_tags(&tags)?;
-        self.edit(account, name, |function| {
+        Ok(self.edit(account, name, |function| {
             function.tags = tags;
+            function.changed = index;
             revision_id.clone_into(&mut function.latest.revision_id);
-        });
-        Ok(())
+            function.clone()
+        }))
     }
 
     /// Returns a function, or AWS's 404.

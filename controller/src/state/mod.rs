@@ -134,10 +134,17 @@ impl State {
                 remove,
                 revision_id,
             } => {
-                let change = (set, remove.as_slice(), revision_id.as_str());
-                self.functions.tag(&self.region, account, name, change)?;
-                let effect = Effect::Function(account.clone(), name.clone());
-                Ok((Reply::Done, vec![effect]))
+                let mut tags = self
+                    .functions
+                    .find(&self.region, account, name)?
+                    .tags
+                    .clone();
+                tags.retain(|key, _| !remove.contains(key));
+                tags.extend(set.clone());
+                let function = self
+                    .functions
+                    .tag(account, name, tags, revision_id, index)?;
+                Ok(function.map_or_else(done, changed))
             }
             Command::ThenPublish { first, revision_id } => {
                 self.then_publish(index, first, revision_id)
@@ -386,7 +393,7 @@ impl State {
         provisioned::check_reserved(*reserved, provisioned)?;
         let function = self
             .functions
-            .set_reserved(account, name, *reserved, revision_id);
+            .set_reserved(account, name, *reserved, revision_id, index);
         let Some(function) = function else {
             return Ok(done());
         };

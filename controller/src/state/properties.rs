@@ -1,6 +1,7 @@
 //! Tests of the properties that all histories of commands have.
 
 use hearth_core::control::VersionChange;
+use hearth_core::function::Function;
 use hearth_core::ids::{GrantSequence, NodeId, PoolKey, Version};
 use hearth_core::name::Qualifier;
 use hearth_core::permits::GrantChange;
@@ -9,6 +10,7 @@ use proptest::prelude::*;
 
 use super::command::{Command, Settled};
 use super::dependents_tests::{create_on, scalable};
+use super::reply::Reply;
 use super::snapshot::Snapshot;
 use super::tests::{
     account, create, grow, name, pool, register, reserve, settle, update_code, update_timeout,
@@ -75,6 +77,13 @@ fn commands() -> impl Strategy<Value = Command> {
         (text.clone(), 1_u32..900).prop_map(|(t, s)| update_timeout(t, s)),
         (text.clone(), FIRST..50).prop_map(|(t, g)| settle(t, g, Settled::Successful)),
         (text.clone(), prop::option::of(0_u32..950)).prop_map(|(t, r)| reserve(t, r)),
+        (text.clone(), "[xy]").prop_map(|(t, value)| Command::TagFunction {
+            account: account(),
+            name: name(t),
+            set: [("team".to_owned(), value)].into(),
+            remove: vec![],
+            revision_id: "r-tagged".into(),
+        }),
         (text.clone(), version_changes()).prop_map(|(t, c)| change(t, c)),
         text.clone().prop_map(|t| Command::ThenPublish {
             first: Box::new(made(t)),
@@ -117,6 +126,27 @@ proptest! {
             prop_assert_eq!(a.apply(index, command), b.apply(index, command));
         }
         prop_assert_eq!(a, b);
+    }
+
+    /// A gateway reads its own writes by merging the reply into its catalog. That needs the
+    /// function in the reply, and an order in which the changed function is the newer one.
+    #[test]
+    fn each_change_of_a_function_is_returned_and_ordered(
+        history in prop::collection::vec(commands(), 0..40),
+    ) {
+        let mut state = scalable(SCALABLE);
+        let age = |function: &Function| (function.last_change(), !function.is_unsettled());
+        for (index, command) in (FIRST..).zip(&history) {
+            let before = state.clone();
+            let (reply, _) = state.apply(index, command);
+            for old in before.functions.iter() {
+                let new = state.functions.function(&old.account, &old.name);
+                if let Some(new) = new.filter(|new| *new != old) {
+                    prop_assert!(age(new) > age(old), "{:?}", command);
+                    prop_assert_eq!(&reply, &Reply::Function(Box::new(new.clone())));
+                }
+            }
+        }
     }
 
     #[test]

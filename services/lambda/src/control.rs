@@ -38,16 +38,9 @@ pub(crate) async fn control(
             }
         })?;
     if let ControlReply::Function(function) = &reply {
-        let is_taken = lambda(cx)
-            .functions
-            .catalog
-            .answered(function, before.as_ref());
-        if !is_taken && matches!(request, ControlRequest::SetReservedConcurrency { .. }) {
-            // A newer record arrived in the meantime. Its number does not show whether it contains
-            // this change.
-            lambda(cx).functions.lookups.refresh(&key).await;
-        }
-        lambda(cx).functions.lookups.made_here(&key);
+        let functions = &lambda(cx).functions;
+        functions.catalog.answered(function, before.as_ref());
+        functions.lookups.made_here(&key);
     }
     Ok(reply)
 }

@@ -10,8 +10,7 @@ use hearth_core::function::Function;
 
 use super::{Catalog, FunctionKey, Record};
 
-/// The age of a document: a larger value is newer. A change of reserved concurrency does not show
-/// in this value.
+/// The age of a document: a larger value is newer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Edition {
     /// Log index of the newest change in the document.
@@ -258,8 +257,7 @@ mod tests {
         assert!(is_invocable(&catalog));
     }
 
-    /// A change of reserved concurrency raises no generation either. All records of a function
-    /// share the limit.
+    /// All records of a function share the limit.
     #[test]
     fn a_late_answer_with_an_old_limit_leaves_the_newer_one() {
         let catalog = Catalog::new("us-east-1".into());
