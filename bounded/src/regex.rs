@@ -11,6 +11,8 @@ use crate::LimitExceeded;
 const PATTERN_MAX_BYTES: usize = 8 << 10;
 const COMPILED_MAX_BYTES: usize = 1 << 20;
 const CACHE_MAX_BYTES: usize = 256 << 10;
+/// The deepest nesting of groups and repetitions. The compiler recurses, with up to 12 KB of stack a level.
+const DEPTH_MAX: u32 = 64;
 /// The most Unicode classes of a pattern. The parser builds a table of kilobytes for each.
 const UNICODE_CLASSES_MAX: usize = 64;
 /// The most classes of a case-insensitive pattern with ranges beyond ASCII. The parser folds each
@@ -38,7 +40,10 @@ impl Regex {
         let too_large = Error::CompiledTooBig(COMPILED_MAX_BYTES);
         check_size(pattern)?;
         let pattern = ascii_classes(pattern);
-        let tree = regex_syntax::parse(&pattern);
+        let tree = regex_syntax::ParserBuilder::new()
+            .nest_limit(DEPTH_MAX)
+            .build()
+            .parse(&pattern);
         let tree = tree.map_err(|error| Error::Syntax(error.to_string()))?;
         let groups = tree.properties().explicit_captures_len();
         // A plain literal is found by a substring search.
@@ -185,6 +190,16 @@ mod tests {
         for pattern in [r"^[\w-]{1,255}$", r"^[\s\S]*$", r"(?i)A-\d", r"^.{1,512}$"] {
             assert!(Regex::new(pattern).unwrap().is_match("a-1"), "{pattern}");
         }
+    }
+
+    #[test]
+    fn the_deepest_pattern_fits_into_the_stack_of_a_thread() {
+        let repeated = |depth: u32| format!("a{}", "+".repeat(depth as usize));
+        assert!(Regex::new(&repeated(DEPTH_MAX)).unwrap().is_match("a"));
+        assert!(matches!(
+            Regex::new(&repeated(DEPTH_MAX + 1)),
+            Err(Error::Syntax(_))
+        ));
     }
 
     #[test]

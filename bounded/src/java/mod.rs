@@ -191,6 +191,11 @@ fn translate(pattern: &str) -> String {
                 out.extend(["[", negation, "[:", &name.to_ascii_lowercase(), ":]]"]);
                 rest = after;
             }
+            // After a class, a hyphen is no range.
+            (Some(class @ ('d' | 'D' | 's' | 'S' | 'w' | 'W')), _) if rest.starts_with('-') => {
+                out.extend(['\\', class, '\\', '-']);
+                rest = &rest[1..];
+            }
             (Some('h'), _) => out.push_str(r"[ \t\xA0]"),
             (Some(literal @ ('<' | '>')), _) => out.push(literal),
             _ => out.extend(std::iter::once('\\').chain(escaped)),
@@ -225,6 +230,7 @@ mod tests {
             (r"(?=.)\bab\B.", "abc", "ab "),
             (r"\p{Alpha}+\P{Digit}", "ab-", "äb-"),
             (r"\Qa.b\E\<\h", "a.b< ", "axb< "),
+            (r"[\w-.]+\d-", "a-.1-", "a/1-"),
             (r"\\Q.", r"\Qx", "."),
         ] {
             let regex = JavaRegex::whole(pattern).unwrap();
