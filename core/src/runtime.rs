@@ -1,16 +1,20 @@
 //! Names of AWS's runtimes, and the command that installs a runtime on a worker.
 
 /// Runtimes that are built from packages. Each has a recipe in `worker/recipes/`.
-pub const PACKAGED: [&str; 15] = [
+pub const PACKAGED: [&str; 19] = [
     "dotnet8",
     "java17",
     "java21",
     "java25",
+    "nodejs16.x",
+    "nodejs18.x",
     "nodejs20.x",
     "nodejs22.x",
     "nodejs24.x",
     "provided.al2",
     "provided.al2023",
+    "python3.9",
+    "python3.10",
     "python3.11",
     "python3.12",
     "python3.13",
@@ -49,8 +53,8 @@ mod tests {
     fn a_runtime_comes_from_packages_or_from_awss_image() {
         for (runtime, source) in [
             ("python3.11", ""),
-            ("python3.10", " --image public.ecr.aws/lambda/python:3.10"),
-            ("nodejs18.x", " --image public.ecr.aws/lambda/nodejs:18"),
+            ("python3.8", " --image public.ecr.aws/lambda/python:3.8"),
+            ("nodejs14.x", " --image public.ecr.aws/lambda/nodejs:14"),
             ("java8.al2", " --image public.ecr.aws/lambda/java:8.al2"),
             ("dotnet10", " --image public.ecr.aws/lambda/dotnet:10"),
             ("mine", ""),

@@ -9,7 +9,7 @@ from harness import HEARTH, ROOT, RUNTIMES, Cluster, create, invoke, until
 from registry import INDEX, MANIFEST, Builder, Registry, htpasswd, layer, run
 from test_images import ENTRY, NAME, PASSWORD
 
-RUNTIME = "python3.10"
+RUNTIME = "python3.8"
 ENV = ["LANG=en_US.UTF-8", "TZ=:/etc/localtime", "PATH=/var/lang/bin:/usr/local/bin:/usr/bin/:/bin:/opt/bin",
        "LD_LIBRARY_PATH=/var/lang/lib:/lib64:/usr/lib64:/var/runtime:/var/runtime/lib:/var/task:/var/task/lib:/opt/lib",
        "LAMBDA_TASK_ROOT=/var/task", "LAMBDA_RUNTIME_DIR=/var/runtime", "FROM_IMAGE=yes"]
@@ -66,12 +66,12 @@ class Base:
         own = {"mediaType": MANIFEST, "digest": digest, "size": self.registry.blob(digest).stat().st_size,
                "platform": {"os": "linux", "architecture": "amd64"}}
         other = {**own, "platform": {"os": "linux", "architecture": "arm64"}}
-        self.registry.put_manifest("lambda/python:3.10", {"schemaVersion": 2, "mediaType": INDEX, "manifests": [other, own]}, INDEX)
+        self.registry.put_manifest("lambda/python:3.8", {"schemaVersion": 2, "mediaType": INDEX, "manifests": [other, own]}, INDEX)
         return digest
 
     @property
     def name(self):
-        return f"{self.registry.host}/lambda/python:3.10"
+        return f"{self.registry.host}/lambda/python:3.8"
 
 
 @pytest.fixture(scope="module")
@@ -101,7 +101,7 @@ def test_a_runtime_is_made_from_a_base_image(base, tmp_path):
         client = cluster.client()
         create(client, "early", {"app.py": APP}, RUNTIME, wait=False)
         failed = until(lambda: (d := client.get_function_configuration(FunctionName="early"))["State"] == "Failed" and d, "Failed")
-        command = f"`hearth runtime install {RUNTIME} --image public.ecr.aws/lambda/python:3.10`"
+        command = f"`hearth runtime install {RUNTIME} --image public.ecr.aws/lambda/python:3.8`"
         assert command in failed["StateReason"], failed
 
         digest = base.push("first")

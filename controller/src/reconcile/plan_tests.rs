@@ -142,9 +142,9 @@ fn a_runtime_that_no_worker_has_fails_and_says_what_to_do() {
     let text = "No worker has the runtime python3.11. Run `hearth runtime install python3.11` on the workers.";
     assert_eq!(failure(&actions), Some(("InvalidRuntime", text)));
     let mut old = wanted("old");
-    old.runtime = Some("python3.10".into());
+    old.runtime = Some("python3.8".into());
     let reason = old.lacking(&hosts).message;
-    let command = "`hearth runtime install python3.10 --image public.ecr.aws/lambda/python:3.10`";
+    let command = "`hearth runtime install python3.8 --image public.ecr.aws/lambda/python:3.8`";
     assert!(reason.contains(command), "{reason}");
     assert_eq!(plan.plan(&f, &hosts[..1], at(3_999)), []);
     assert_eq!(plan.plan(&f, &hosts[..1], at(4_000)).len(), 1, "again");

@@ -274,8 +274,9 @@ mod tests {
         LAMBDA_TASK_ROOT LANG LD_LIBRARY_PATH PATH TZ _AWS_XRAY_DAEMON_ADDRESS _AWS_XRAY_DAEMON_PORT";
 
     /// Further names, by the beginning of the runtime's name. Python's client removes the telemetry
-    /// descriptor. Of the names that begin with `DOTNET_`, AWS has only the root.
-    const FURTHER: [(&str, &str); 8] = [
+    /// descriptor. Of the names that begin with `DOTNET_`, AWS has only the root. It
+    /// has no `LC_CTYPE` before Python 3.12.
+    const FURTHER: [(&str, &str); 7] = [
         (
             "dotnet8",
             "AWS_EXECUTION_ENV DOTNET_EnableDiagnostics DOTNET_GCHeapHardLimitPercent DOTNET_NOLOGO DOTNET_ROOT \
@@ -289,11 +290,7 @@ mod tests {
             "AWS_EXECUTION_ENV PWD PYTHONPATH SHLVL _LAMBDA_TELEMETRY_LOG_FD",
         ),
         (
-            "python3.12",
-            "AWS_EXECUTION_ENV LC_CTYPE PWD PYTHONPATH SHLVL SSL_CERT_FILE _LAMBDA_TELEMETRY_LOG_FD",
-        ),
-        (
-            "python3.1",
+            "python3.",
             "AWS_EXECUTION_ENV LC_CTYPE PWD PYTHONPATH SHLVL _LAMBDA_TELEMETRY_LOG_FD",
         ),
         (

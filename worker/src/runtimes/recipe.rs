@@ -14,16 +14,20 @@ use toml::{Table, Value};
 use super::{Manifest, Stem};
 
 /// The recipes of this build.
-const RECIPES: [&str; 15] = [
+const RECIPES: [&str; 19] = [
     include_str!("../../recipes/dotnet8.toml"),
     include_str!("../../recipes/java17.toml"),
     include_str!("../../recipes/java21.toml"),
     include_str!("../../recipes/java25.toml"),
+    include_str!("../../recipes/nodejs16.x.toml"),
+    include_str!("../../recipes/nodejs18.x.toml"),
     include_str!("../../recipes/nodejs20.x.toml"),
     include_str!("../../recipes/nodejs22.x.toml"),
     include_str!("../../recipes/nodejs24.x.toml"),
     include_str!("../../recipes/provided.al2.toml"),
     include_str!("../../recipes/provided.al2023.toml"),
+    include_str!("../../recipes/python3.9.toml"),
+    include_str!("../../recipes/python3.10.toml"),
     include_str!("../../recipes/python3.11.toml"),
     include_str!("../../recipes/python3.12.toml"),
     include_str!("../../recipes/python3.13.toml"),
