@@ -73,6 +73,15 @@ def test_wildcards_select_the_attributes_of_a_message(sqs, name):
         assert set(message["MessageAttributes"]) == keys, pattern
 
 
+def test_a_purge_forgets_the_deduplication_ids(sqs, name):
+    url, _ = make(sqs, f"{name}.fifo", FifoQueue="true")
+    ids = {"QueueUrl": url, "MessageGroupId": "g", "MessageDeduplicationId": "d"}
+    sqs.send_message(**ids, MessageBody="purged")
+    sqs.purge_queue(QueueUrl=url)
+    sqs.send_message(**ids, MessageBody="new")
+    assert take(sqs, url, 1) == ["new"]
+
+
 def test_older_clients_speak_the_query_protocol(cluster, sqs):
     url, _ = make(sqs, "forms")
     info = cluster.info

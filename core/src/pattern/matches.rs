@@ -131,7 +131,7 @@ fn all(conditions: &[Condition], event: &Value, text: Option<&str>, work: &Allow
             }
             Condition::Inside(name, _) if text == Some(name.as_str()) => Ok(false),
             Condition::Inside(name, inner) => match event.get(name) {
-                Some(Value::Array(values)) => any(values, |one| all(inner, one, None, work)),
+                Some(field @ Value::Array(_)) => any_item(inner, field, work),
                 // A missing field has no fields inside. A pattern may ask for exactly that.
                 field => all(inner, field.unwrap_or(&Value::Null), None, work),
             },
@@ -139,6 +139,15 @@ fn all(conditions: &[Condition], event: &Value, text: Option<&str>, work: &Allow
     };
     let mut results = conditions.iter().map(holds);
     results.find(|one| *one != Ok(true)).unwrap_or(Ok(true))
+}
+
+/// Whether an item of a list, or of a list within it, meets all conditions.
+fn any_item(conditions: &[Condition], value: &Value, work: &Allowance) -> Matched {
+    work.spend(1)?;
+    match value {
+        Value::Array(values) => any(values, |one| any_item(conditions, one, work)),
+        item => all(conditions, item, None, work),
+    }
 }
 
 /// Whether a field passes a test. For a list, one value is enough.

@@ -198,7 +198,7 @@ fn attribute(name: &str, value: MessageAttributeValue) -> Result<Attribute, Erro
     }
     let kind = value.data_type;
     let base = kind.split('.').next().unwrap_or_default();
-    if !["Binary", "Number", "String"].contains(&base) {
+    if !["Binary", "Number", "String"].contains(&base) || kind.strip_prefix(base) == Some(".") {
         return wrong(format!(
             "The message attribute '{name}' has an invalid message attribute type, the set of supported type prefixes is Binary, Number, and String."
         ));

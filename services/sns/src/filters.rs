@@ -65,17 +65,17 @@ impl Filter {
         if fields.len() > KEYS_MAX {
             return invalid("Filter policy can not have more than 5 keys");
         }
-        if !is_for_body && fields.values().any(Value::is_object) {
-            let text =
-                "Filter policy scope MessageAttributes does not support nested filter policy";
-            return Err(text.to_owned());
-        }
         match combinations(&fields, 1, 1) {
             Some(count) if count <= COMBINATIONS_MAX => {}
             _ => return invalid("Filter policy is too complex"),
         }
         let pattern = Pattern::read(text);
         let pattern = pattern.map_err(|why| format!("FilterPolicy: {}", why.0))?;
+        if !is_for_body && fields.values().any(Value::is_object) {
+            let text =
+                "Filter policy scope MessageAttributes does not support nested filter policy";
+            return Err(text.to_owned());
+        }
         Ok(Self {
             pattern: Some(pattern),
             is_for_body,

@@ -119,7 +119,14 @@ pub(crate) fn defaults(is_fifo: bool) -> Attributes {
 /// Checks attributes that a client sets, and returns them in AWS's form.
 pub(crate) fn check(given: &Attributes, is_fifo: bool) -> Result<Attributes, Error> {
     let checked = given.iter().map(|(name, value)| {
-        let attribute = find(name, is_fifo).ok_or_else(|| unknown(name))?;
+        let attribute = find(name, is_fifo).ok_or_else(|| match name.as_str() {
+            "DeduplicationScope" | "FifoThroughputLimit" => {
+                let text =
+                    format!("You can specify the {name} only when FifoQueue is set to true.");
+                Error::new(codes::INVALID_ATTRIBUTE_NAME, text)
+            }
+            _ => unknown(name),
+        })?;
         Ok((name.clone(), attribute.check(value)?))
     });
     let mut checked: Attributes = checked.collect::<Result<_, Error>>()?;
@@ -160,6 +167,9 @@ pub(crate) fn check(given: &Attributes, is_fifo: bool) -> Result<Attributes, Err
 pub(crate) fn set(attributes: &mut Attributes, changed: Attributes) -> Result<(), Error> {
     attributes.extend(changed);
     attributes.retain(|_, value| !value.is_empty());
+    if !attributes.contains_key("KmsMasterKeyId") {
+        attributes.retain(|name, value| name != "KmsDataKeyReusePeriodSeconds" || value != "300");
+    }
     let has = |name: &str, value: &str| attributes.get(name).is_some_and(|one| one == value);
     if has("FifoThroughputLimit", "perMessageGroupId") && !has("DeduplicationScope", "messageGroup")
     {

@@ -28,6 +28,9 @@ pub(crate) struct Queue {
     /// The deduplication scope before the last change, and the time until which it holds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) earlier_scope: Option<(String, u64)>,
+    /// The time of the last purge of a FIFO queue, which also forgets the ids for deduplication.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) purged_ms: Option<u64>,
 }
 
 /// The time after which a changed scope of deduplication holds. "changes can take up to 60

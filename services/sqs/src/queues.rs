@@ -61,6 +61,7 @@ pub(crate) async fn create_queue(
             created_ms: now,
             modified_ms: now,
             earlier_scope: None,
+            purged_ms: None,
         };
         plan.create(New {
             name: &address.name,
@@ -283,7 +284,20 @@ pub(crate) fn is_source(queue: &Queue, arn: &str) -> bool {
 pub(crate) async fn purge_queue(cx: &Context, input: PurgeQueueRequest) -> Result<(), Error> {
     let (address, view) = documents::of_url(cx, &input.queue_url).await?;
     let target = view.queue.target(&address);
-    cx.platform.messages().purge(&target).await.map_err(of_log)
+    cx.platform
+        .messages()
+        .purge(&target)
+        .await
+        .map_err(of_log)?;
+    if address.is_fifo() {
+        let (home, now_ms) = (address.home(cx), cx.platform.unix_ms());
+        let marked = home.update::<Queue, _>(&address.name, |found| {
+            found.value.purged_ms = Some(now_ms);
+            Ok(())
+        });
+        marked.await?;
+    }
+    Ok(())
 }
 
 pub(crate) async fn list_queue_tags(

@@ -31,7 +31,10 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// Returns a number of a request within its limits.
 fn within(value: Option<i32>, name: &str, (min, max): (i32, i32)) -> Result<Option<u64>, Error> {
     let refuse = |value| {
-        let reason = format!("Must be between {min} and {max}, if provided.");
+        let reason = match name {
+            "WaitTimeSeconds" => format!("Must be >= {min} and <= {max}, if provided."),
+            _ => format!("Must be between {min} and {max}, if provided."),
+        };
         Err(unfit(value, name, &reason))
     };
     match value {

@@ -31,7 +31,7 @@ const BATCH_MAX_BYTES: usize = 1_048_576;
 /// The longest id of a group, and the longest id for deduplication.
 const ID_MAX: usize = 128;
 /// The first sequence number. All of them have 20 digits, so that texts have their order.
-const SEQUENCE_BEGIN: u64 = 10_000_000_000_000_000_000;
+const SEQUENCE_BEGIN: u64 = 18_123_456_789_123_456_789;
 
 /// A message that is ready for the log.
 struct Ready {
@@ -168,6 +168,12 @@ fn check_ids(
     }
 }
 
+/// Returns the request's trace if it is recorded, or if it counts the runs of functions.
+fn own_trace(cx: &Context) -> Option<String> {
+    let is_kept = |trace: &String| trace.contains("Sampled=1") || trace.contains("Lineage=");
+    Some(cx.asked.trace_id.clone()).filter(is_kept)
+}
+
 /// Checks a message and makes a message of the log.
 fn prepare(
     cx: &Context,
@@ -190,13 +196,8 @@ fn prepare(
     let system = entry.message_system_attributes.unwrap_or_default();
     let trace = system
         .get("AWSTraceHeader")
-        .and_then(|value| value.string_value.clone())
-        // The request's own trace is kept if it is recorded, or if it counts the runs of functions.
-        .or_else(|| {
-            let is_kept =
-                |trace: &String| trace.contains("Sampled=1") || trace.contains("Lineage=");
-            Some(cx.asked.trace_id.clone()).filter(is_kept)
-        });
+        .and_then(|value| value.string_value.clone());
+    let trace = trace.or_else(|| own_trace(cx));
     let system = encode_system(system)?;
     let digest = |bytes: &[u8]| (!bytes.is_empty()).then(|| envelope::md5(bytes));
     let id = cx.uuid();
@@ -215,7 +216,9 @@ fn prepare(
     let unique = deduplication.as_ref().map(|id| {
         let is_of_group = queue.scope(now_ms) == "messageGroup";
         let scope = group.as_deref().filter(|_| is_of_group);
-        unique(&[&queue.id, scope.unwrap_or_default(), id])
+        let purged = queue.purged_ms.map(|time| time.to_string());
+        let parts = [&queue.id, scope.unwrap_or_default(), id].into_iter();
+        unique(&parts.chain(purged.as_deref()).collect::<Vec<_>>())
     });
     let terms = Terms {
         keep: Duration::from_secs(queue.number("MessageRetentionPeriod")),

@@ -55,19 +55,15 @@ impl Form {
 
     /// Reads a request for a service. A request without a body has its form in the address.
     pub(crate) fn of(model: &Model, parts: &Parts, body: &[u8]) -> Result<Self, ApiError> {
+        let query = parts.uri.query().unwrap_or_default().as_bytes();
+        let form = Self::parse(if body.is_empty() { query } else { body })?;
         let Protocol::Query {
             flat: Some(flat), ..
         } = model.protocol
         else {
             let is_ec2 = matches!(model.protocol, Protocol::Ec2 { .. });
-            return Self::parse(body).map(|form| Self { is_ec2, ..form });
+            return Ok(Self { is_ec2, ..form });
         };
-        let query = parts.uri.query().unwrap_or_default();
-        let form = Self::parse(if body.is_empty() {
-            query.as_bytes()
-        } else {
-            body
-        })?;
         let path = parts.uri.path();
         Ok(Self {
             flat: Some(flat),
@@ -151,7 +147,11 @@ impl Form {
                 }
                 (Some(flat), Kind::Map { value, .. }) => {
                     let names = (flat.key(member.name), "Value");
-                    self.entries(value, &at(flat.named(member.name)), names)?
+                    // AWS accepts the member's own name too.
+                    match self.entries(value, &at(flat.named(member.name)), names)? {
+                        None => self.entries(value, &at(member.name), names)?,
+                        entries => entries,
+                    }
                 }
                 _ => self.value(member.shape, &at(member.name))?,
             };
