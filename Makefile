@@ -29,7 +29,7 @@ SEEDS ?= 20
 FROM ?= 1
 JOBS ?= $(shell nproc)
 
-.PHONY: help demo test test-rust test-v2 test-e2e test-runtimes test-packs test-extremes test-brokers test-faults test-stacks test-upgrade test-k8s test-sdks test-apps test-sim sim sim-one sim-same sim-mutants sim-build check fix bench bench-cold bench-control bench-overload bench-functions bench-events bench-apis bench-metering bench-metrics bench-rules bench-sqs bench-latency bench-deployments bench-idle-apis bench-vpc bench-authorization bench-report bench-compare old chaos soak-events fuzz fuzz-parsers setup lints runtimes
+.PHONY: help demo test test-rust test-v2 test-e2e test-runtimes test-packs test-extremes test-brokers test-faults test-stacks test-upgrade test-k8s test-sdks test-apps test-app-updates test-sim sim sim-one sim-same sim-mutants sim-build check fix bench bench-cold bench-control bench-overload bench-functions bench-events bench-apis bench-metering bench-metrics bench-rules bench-sqs bench-latency bench-deployments bench-idle-apis bench-vpc bench-authorization bench-report bench-compare old chaos soak-events fuzz fuzz-parsers setup lints runtimes
 
 help:
 	@echo "make demo    build, start a 3/2/2 cluster, deploy and invoke a function with boto3 and the AWS CLI, kill all of it"
@@ -43,6 +43,7 @@ help:
 	@echo "make test-upgrade OLD=commit   nodes of that commit are replaced one by one by those of this tree, under load (root)"
 	@echo "make test-k8s VALUES=file   the chart on the cluster of Kubernetes that KUBECONFIG names; says what it needs"
 	@echo "make test-apps APPS=folder   a collection of real applications, with the runner in its folder"
+	@echo "make test-app-updates APPS=folder   SEQUENCES=200 random sequences of updates of them, with failures, compared with fresh stacks"
 	@echo "make test-sdks  the AWS SDKs for JavaScript and Rust, Powertools, Terraform and deployment tools, unmodified, against a cluster (15 minutes the first time; root)"
 	@echo "make soak-events   50,000 events (EVENTS=n), and as many messages of each kind, while a node is killed every 3 s (root)"
 	@echo "make fuzz    100,000 random requests (REQUESTS=n) over all operations of Lambda, Logs, IAM and STS (root)"
@@ -167,8 +168,12 @@ test-sdks: runtimes
 	$(PYTEST) $(SDKS:%=tests/e2e/test_%.py)
 
 # `make test` has only four resource types.
+test-app-updates: runtimes
+	$(call install_runtimes,python3.13 python3.14 nodejs22.x nodejs24.x)
+	HEARTH_PROFILE=$(PROFILE) .venv/bin/python tests/apps/updates.py $(or $(APPS),../shared/apps) $(SEQUENCES)
+
 test-stacks: runtimes
-	HEARTH_STACK_TYPES=. $(PYTEST) -s tests/e2e/test_stack_updates.py
+	HEARTH_STACK_TYPES="$${HEARTH_STACK_TYPES:-.}" $(PYTEST) -s tests/e2e/test_stack_updates.py
 
 test-faults: runtimes
 	scripts/build-examples

@@ -15,6 +15,7 @@ use hearth_core::ids::AccountId;
 use hearth_core::policy::Request;
 use hearth_core::store::{Conflict, DocumentQuery, Page, Transaction};
 use hearth_kit::authority::{self, AccessRequest};
+use hearth_kit::cloudformation::ResourceTypes;
 use hearth_kit::messages::Messages;
 use hearth_kit::{
     Asked, Call, Context, Failure, Invocation as Invoking, Invoked, Judge, Members, Mirror, Parts,
@@ -334,6 +335,10 @@ impl Platform for App {
     fn operation(&self, service: &str, operation: &str) -> Option<&'static Operation> {
         let found = self.services.with_operation(service, operation);
         found.map(|(_, operation)| operation)
+    }
+
+    fn resource_types(&self) -> &ResourceTypes {
+        &self.services.resource_types
     }
 
     fn identity(&self, account: &AccountId, arn: &str) -> Option<(Caller, Permissions)> {

@@ -11,6 +11,7 @@ use hearth_aws_protocol::protocol::json;
 use hearth_aws_protocol::protocol::query::Form;
 use hearth_aws_protocol::sigv4;
 use hearth_core::ids::AccountId;
+use hearth_kit::cloudformation::ResourceTypes;
 use hearth_kit::{Asked, Mirror, Parts as Own, Service, Work, deliveries};
 use hearth_node::shutdown::Shutdown;
 use http::Method;
@@ -38,6 +39,7 @@ pub(crate) struct Services {
     fronts: Vec<Arc<Service>>,
     /// The documents that the services watch.
     pub(crate) mirror: Arc<Mirror>,
+    pub(crate) resource_types: ResourceTypes,
 }
 
 impl Services {
@@ -74,6 +76,9 @@ impl Services {
             hearth_ssm::service(),
             hearth_sts::service(),
         ];
+        let providers = all.iter().filter_map(Service::provider);
+        let resource_types =
+            ResourceTypes::new(providers.chain([&hearth_storage_resources::PROVIDER]));
         let all = all.into_iter();
         let all: Vec<_> = all.filter(|one| !is_outside(one.model.name)).collect();
         let watched = all.iter().flat_map(Service::watched);
@@ -84,6 +89,7 @@ impl Services {
             fronts: all.iter().filter(has_front).cloned().collect(),
             all,
             mirror: Arc::new(mirror),
+            resource_types,
         }
     }
 

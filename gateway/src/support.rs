@@ -44,7 +44,9 @@ impl SourceSupport for OfGateway {
                 let (pipe, code) = (&batch.pipe.arn, &failure.code);
                 let kind = error_type(&failure);
                 // Other messages may quote events.
-                let denial = code.contains("AccessDenied").then_some(failure.message.as_str());
+                let denial = code
+                    .contains("AccessDenied")
+                    .then_some(failure.message.as_str());
                 warn!(
                     pipe,
                     code, kind, denial, "a pipe cannot pass events on, and they come again"

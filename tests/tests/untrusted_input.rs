@@ -38,7 +38,7 @@ mod untrusted_input {
         ("core/src/messages/properties.rs", "tests"),
         ("core/src/policy/keys.rs", "AWS's actions"),
         ("core/src/store/document.rs", "a stored document"),
-        ("services/cloudformation/src/types/schema.rs", "AWS's types"),
+        ("services/kit/src/cloudformation/mod.rs", "AWS's types"),
         (
             "services/cloudwatch/src/store.rs",
             "the response of a worker",

@@ -78,10 +78,23 @@ mod tests {
 
     #[test]
     fn only_fixed_values_restrict_a_public_statement() {
-        for value in ["*", "a*", "anonymou?", "Anonymous", "${x}", "0.0.0.0/1", "::/16"] {
+        for value in [
+            "*",
+            "a*",
+            "anonymou?",
+            "Anonymous",
+            "${x}",
+            "0.0.0.0/1",
+            "::/16",
+        ] {
             assert!(is_open(value), "{value}");
         }
-        for value in ["10.0.0.0/8", "2001:db8::/32", "arn:aws:iam::1:role/1", "vpc-1"] {
+        for value in [
+            "10.0.0.0/8",
+            "2001:db8::/32",
+            "arn:aws:iam::1:role/1",
+            "vpc-1",
+        ] {
             assert!(!is_open(value), "{value}");
         }
     }

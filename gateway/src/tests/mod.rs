@@ -9,6 +9,7 @@ mod invocations;
 mod logs;
 mod operations;
 mod pages;
+mod resource_types;
 mod slow_workers;
 mod unauthenticated;
 mod unread;

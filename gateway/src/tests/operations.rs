@@ -52,7 +52,10 @@ fn check(page: &str, (begin, end): (&str, &str), wanted: &str) {
 #[test]
 fn pages_have_the_operations_and_the_resource_types_that_work() {
     check("api.md", (BEGIN, END), &list());
-    let types: Vec<String> = hearth_cloudformation::resource_types()
+    let services = crate::services::Services::all();
+    let types: Vec<String> = services
+        .resource_types
+        .names()
         .map(|name| format!("- `{name}`"))
         .collect();
     let marks = (

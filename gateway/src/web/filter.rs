@@ -40,13 +40,28 @@ impl Filter {
     /// Whether a connection to `target` is allowed. `is_local` tells whether this machine has an
     /// address.
     pub(super) fn allows(&self, target: SocketAddr, is_local: impl Fn(IpAddr) -> bool) -> bool {
+        self.is_in_networks(target) && !self.always_denies(target, is_local)
+    }
+
+    /// Whether `target` is a port of the cluster in an allowed network.
+    pub(super) fn is_allowed_node(
+        &self,
+        target: SocketAddr,
+        is_local: impl Fn(IpAddr) -> bool,
+    ) -> bool {
+        self.is_in_networks(target)
+            && !is_reserved(canonical(target.ip()))
+            && self.always_denies(target, is_local)
+    }
+
+    fn is_in_networks(&self, target: SocketAddr) -> bool {
         let address = canonical(target.ip());
         let contains = |network: &Network| match network {
             Network::Public => is_public(address),
             Network::Private => !is_public(address),
             Network::Range(range) => range.contains(&address),
         };
-        self.networks.iter().any(contains) && !self.always_denies(target, is_local)
+        self.networks.iter().any(contains)
     }
 
     /// Whether `target` is denied in every network.

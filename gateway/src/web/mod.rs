@@ -6,19 +6,20 @@ mod filter;
 mod internal;
 
 use std::collections::BTreeMap;
-use std::net::{IpAddr, SocketAddr, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
 use hearth_kit::Failure;
 use hearth_node::admin;
-use http::header::SERVER;
+use hearth_routing::Budget;
+use http::header::{HOST, SERVER};
 use http::{Request, Response};
 use http_body_util::{BodyExt as _, Limited};
 use reqwest::dns::{Addrs, Name, Resolve, Resolving};
 use reqwest::redirect::Policy;
-use reqwest::{Client, ClientBuilder};
+use reqwest::{Client, ClientBuilder, Url};
 use tokio::sync::OnceCell;
 
 use self::filter::Filter;
@@ -33,6 +34,12 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The most connection pools that are kept.
 const CLIENTS_MAX: usize = 16;
+/// The most requests at a time to the gateway's own functions and APIs. It ends the loop of an API that
+/// is its own integration.
+const OWN_REQUESTS_MAX: usize = 256;
+/// The parts by which the URLs of functions and APIs are recognized.
+const APPLICATION_PATHS: [&str; 2] = ["/_aws/execute-api/", "/_hearth/url/"];
+const APPLICATION_LABELS: [&str; 2] = [".execute-api.", ".lambda-url."];
 const DENIED: &str = "The gateway may not connect to this address.";
 
 /// The outbound client of a gateway.
@@ -49,6 +56,8 @@ pub(crate) struct Web {
     relay_client: OnceLock<Client>,
     /// The address by which other gateways reach this one, and the ports that this one listens on.
     own: OnceLock<(String, [SocketAddr; 2])>,
+    /// The running requests to this gateway itself.
+    own_requests: OnceLock<Arc<Budget>>,
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -141,6 +150,9 @@ impl Web {
         let denied = || Failure::new("AccessDenied", DENIED, 403);
         let request = reqwest::Request::try_from(request).map_err(unreachable)?;
         let port = request.url().port_or_known_default().ok_or_else(denied)?;
+        if self.is_own_application(request.url(), port).await {
+            return self.send_to_self(request).await;
+        }
         // The resolver is not asked about an IP address. `http://2130706433` has become `127.0.0.1`.
         let host = request.url().host_str().unwrap_or_default();
         if let Ok(address) = host.trim_matches(['[', ']']).parse()
@@ -154,6 +166,74 @@ impl Web {
             Some(server) if server == admin::SERVER => Err(denied()),
             Some(_) | None => Ok(response),
         }
+    }
+
+    /// Whether a URL is that of a function or an API, at a port of the cluster in an allowed network.
+    async fn is_own_application(&self, url: &Url, port: u16) -> bool {
+        let host = url.host_str().unwrap_or_default();
+        let is_application = APPLICATION_PATHS
+            .iter()
+            .any(|path| url.path().starts_with(path))
+            || APPLICATION_LABELS.iter().any(|label| host.contains(label));
+        if !is_application
+            || !lock(&self.filter)
+                .internal
+                .iter()
+                .any(|one| one.port() == port)
+        {
+            return false;
+        }
+        // Not every resolver knows the subdomains of localhost.
+        let host = if host.ends_with(".localhost") {
+            "localhost"
+        } else {
+            host
+        };
+        let addresses = internal::resolve(vec![format!("{host}:{port}")]).await;
+        addresses
+            .into_iter()
+            .any(|address| lock(&self.filter).is_allowed_node(address, is_local))
+    }
+
+    /// Sends a request to this gateway's client port, whichever port of the cluster its URL has.
+    async fn send_to_self(&self, request: reqwest::Request) -> Result<Response<Bytes>, Failure> {
+        let own = self.own.get().map(|(_, [client_port, _])| *client_port);
+        let permit = self
+            .own_requests
+            .get_or_init(|| Budget::new(OWN_REQUESTS_MAX))
+            .take(1);
+        let (mut own, _permit) = own.zip(permit).ok_or_else(|| {
+            Failure::new(
+                "BadGateway",
+                "The gateway has too many requests to itself.",
+                502,
+            )
+        })?;
+        if own.ip().is_unspecified() {
+            own.set_ip(Ipv4Addr::LOCALHOST.into());
+        }
+        let body = request
+            .body()
+            .and_then(reqwest::Body::as_bytes)
+            .map(Bytes::copy_from_slice);
+        let mut forwarded = Request::builder()
+            .method(request.method())
+            .uri(request.url().as_str());
+        if let Some(headers) = forwarded.headers_mut() {
+            headers.clone_from(request.headers());
+            headers.extend(
+                request
+                    .url()
+                    .authority()
+                    .try_into()
+                    .ok()
+                    .map(|host| (HOST, host)),
+            );
+        }
+        let forwarded = forwarded.body(body.unwrap_or_default());
+        let forwarded =
+            forwarded.map_err(|_| Failure::new("BadGateway", "The URL is invalid.", 502))?;
+        self.relay(&own.to_string(), forwarded).await
     }
 
     /// Rejects `host:port` names of another protocol than HTTP if one of their addresses is denied in

@@ -72,9 +72,10 @@ fn controllers(cluster: &Cluster) -> Vec<String> {
 }
 
 /// Returns the issuer of the functions' identity tokens: the first gateway. Only services that can
-/// reach this address can use it.
-fn issuer(cluster: &Cluster) -> String {
+/// reach this address can use it. Without authentication there is none: anybody could get any token.
+fn issuer(args: &UpArgs, cluster: &Cluster) -> String {
     let gateway = super::addresses(cluster, Role::Gateway).next();
+    let gateway = gateway.filter(|_| matches!(args.auth, AuthMode::Sigv4));
     gateway.map_or_else(String::new, |addr| format!("http://{addr}"))
 }
 
@@ -90,7 +91,7 @@ pub(crate) fn controller(
         .map(|node| (node.id, node.addr.to_string()))
         .collect();
     let iam = hearth_controller::IamOptions {
-        issuer: issuer(cluster),
+        issuer: issuer(args, cluster),
         ..hearth_controller::IamOptions::default()
     };
     let options = hearth_controller::Options {
@@ -191,7 +192,7 @@ pub(crate) fn gateway(
         ..hearth_gateway::Options::default()
     };
     options.events.retry_base_delay = args.event_retry_base_delay;
-    options.iam.issuer = issuer(cluster);
+    options.iam.issuer = issuer(args, cluster);
     options.endpoints.clone_from(&args.endpoints);
     for (service, url) in &args.endpoint_for {
         let endpoint = match service.as_str() {

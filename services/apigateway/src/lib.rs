@@ -8,6 +8,7 @@ mod access;
 mod account;
 mod apis;
 mod authorizers;
+mod cloudformation;
 mod definition;
 mod deployments;
 mod documentation;
@@ -51,6 +52,7 @@ static MODEL: LazyLock<Model> = LazyLock::new(|| Model::read(include_str!("../mo
 /// Returns the service with its operations and their handlers.
 pub fn service() -> Service {
     let service = Service::new(&MODEL, |_, _, _| Vec::new())
+        .providing(&cloudformation::PROVIDER)
         .authorizing(access::authorize)
         .tagged(access::tags)
         .validating(validate)

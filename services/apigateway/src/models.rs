@@ -56,8 +56,7 @@ pub(crate) async fn create_model(cx: &Context, input: CreateModelRequest) -> Res
 fn check_schema(schema: &str) -> Result<(), Error> {
     let read = hearth_core::json::from_str::<Value>(schema);
     let is_empty = match &read {
-        Ok(Value::Object(members)) => members.is_empty(),
-        Ok(_) => true,
+        Ok(schema) => !schema.is_object(),
         Err(_) if schema.trim().is_empty() => true,
         Err(_) => {
             return Err(bad(

@@ -8,6 +8,7 @@ mod access;
 mod answers;
 mod apis;
 mod change;
+mod cloudformation;
 mod deployments;
 mod documents;
 mod domains;
@@ -36,6 +37,7 @@ static MODEL: LazyLock<Model> = LazyLock::new(|| Model::read(include_str!("../mo
 /// Returns the service with its operations and their handlers.
 pub fn service() -> Service {
     let service = Service::new(&MODEL, access::resources)
+        .providing(&cloudformation::PROVIDER)
         .authorizing(access::authorize)
         .tagged(access::tags)
         .watching::<documents::Api>()

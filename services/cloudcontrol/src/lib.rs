@@ -10,7 +10,7 @@ mod tests;
 use std::sync::LazyLock;
 
 use hearth_aws_protocol::model::Model;
-use hearth_cloudformation::requests::{self, Change, Found, Progress, Refusal, Schema};
+use hearth_cloudformation::requests::{self, Change, Progress, Refusal, ResourceState, Schema};
 use hearth_core::bounded::{Allowance, json};
 use hearth_kit::{Context, Error, Failure, Service, timestamp};
 use json_patch::Patch;
@@ -47,8 +47,8 @@ pub fn service() -> Service {
 ///
 /// # Errors
 /// Hearth does not have the type, or it has no resources that can be read.
-fn schema(kind: &str, action: &str) -> Result<&'static Schema, Error> {
-    let (is_known, schema) = requests::knows(kind);
+fn schema(cx: &Context, kind: &str, action: &str) -> Result<&'static Schema, Error> {
+    let (is_known, schema) = requests::knows(cx, kind);
     if !is_known {
         let text = format!("The type '{kind}' cannot be found.");
         return Err(Error::new(codes::TYPE_NOT_FOUND, text));
@@ -114,8 +114,8 @@ async fn read(
     cx: &Context,
     (kind, action): (&str, &str),
     identifier: &str,
-) -> Result<(&'static Schema, Found), Error> {
-    let schema = schema(kind, action)?;
+) -> Result<(&'static Schema, ResourceState), Error> {
+    let schema = schema(cx, kind, action)?;
     let parts = schema.read_identifier(identifier).ok_or_else(|| {
         let text = format!(
             "Identifier {identifier} is not valid for identifier [{}]",
@@ -137,7 +137,7 @@ async fn create_resource(
     input: CreateResourceInput,
 ) -> Result<CreateResourceOutput, Error> {
     let kind = input.type_name;
-    let schema = schema(&kind, "CREATE")?;
+    let schema = schema(cx, &kind, "CREATE")?;
     let properties = object(&input.desired_state, "DesiredState")?;
     let unknown = properties
         .keys()
@@ -200,7 +200,7 @@ async fn update_resource(
     };
     let names = before.keys().chain(properties.keys());
     let mut changed = names.filter(|name| before.get(*name) != properties.get(*name));
-    if let Some(name) = changed.find(|name| requests::is_fixed(&kind, name)) {
+    if let Some(name) = changed.find(|name| requests::is_fixed(cx, &kind, name)) {
         let text = format!(
             "Invalid patch update: createOnlyProperties [/properties/{name}] cannot be updated"
         );
@@ -251,7 +251,7 @@ async fn list_resources(
     input: ListResourcesInput,
 ) -> Result<ListResourcesOutput, Error> {
     let kind = input.type_name;
-    let schema = schema(&kind, "LIST")?;
+    let schema = schema(cx, &kind, "LIST")?;
     let acting = requests::acting(cx, input.role_arn.as_ref())?;
     let model = match input.resource_model {
         Some(model) => object(&model, "ResourceModel")?,

@@ -155,7 +155,7 @@ fn wrong_requests_are_refused() {
         for (input, expected) in [
             (create("AWS::None::Thing", "{}"), "TypeNotFoundException"),
             (
-                create("AWS::SQS::QueuePolicy", "{}"),
+                create("AWS::CloudFormation::WaitConditionHandle", "{}"),
                 "UnsupportedActionException",
             ),
             (create(KIND, "[]"), "InvalidRequestException"),

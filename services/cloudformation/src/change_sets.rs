@@ -29,9 +29,12 @@ pub(crate) async fn create_change_set(
 ) -> Result<CreateChangeSetOutput, Error> {
     let (name, set) = (input.stack_name, input.change_set_name);
     check_role(cx, input.role_arn.as_ref())?;
-    let found = find(cx, &name)
-        .await?
-        .filter(|stack| stack.times.deleted_ms.is_none());
+    if let Some(mode) = input.deployment_mode {
+        return Err(invalid(format!(
+            "Hearth does not support the deployment mode {mode}."
+        )));
+    }
+    let found = find(cx, &name).await?.filter(|stack| !stack.is_deleted());
     let is_import = input.change_set_type.as_deref() == Some("IMPORT");
     let is_creation = is_creation(input.change_set_type.as_deref(), found.as_ref());
     let settings = Settings {
@@ -115,7 +118,7 @@ async fn fill(
         Ok(mut prepared) => {
             let mut changes = preview::changes(cx, stack, &prepared).await?;
             if let Some(given) = imports {
-                let imports = import::identifiers(&prepared.template, given)?;
+                let imports = import::identifiers(cx, &prepared.template, given)?;
                 import::check(cx, &mut changes, &imports).await?;
                 prepared.definition.imports = imports;
             } else if imports_existing {
@@ -183,9 +186,7 @@ pub(crate) async fn named(
         )
     };
     if let Some(of) = stack {
-        let stack = find(cx, of)
-            .await?
-            .filter(|stack| stack.times.deleted_ms.is_none());
+        let stack = find(cx, of).await?.filter(|stack| !stack.is_deleted());
         let stack = stack.ok_or_else(|| invalid(format!("Stack [{of}] does not exist")))?;
         let plain = name.split('/').nth(1).unwrap_or(name);
         let found = cx
@@ -329,6 +330,22 @@ async fn mark(cx: &Context, document: &str, execution: &str) -> Result<(), Error
     marked.await.map(drop)
 }
 
+/// Marks the change sets that were made for an earlier state of a stack as obsolete. Returns the
+/// texts of all its change sets.
+pub(crate) async fn make_obsolete(cx: &Context, stack: &Stack) -> Result<Vec<Text>, Error> {
+    let (prefix, mut all) = (format!("{}/", stack.unique()), Vec::new());
+    cx.each(&prefix, |found: Found<ChangeSet>| all.push(found))
+        .await?;
+    let mut texts = Vec::new();
+    for Found { name, value, .. } in all {
+        if value.execution == "AVAILABLE" {
+            mark(cx, &name, "OBSOLETE").await?;
+        }
+        texts.extend([value.changes, value.target.original, value.target.processed]);
+    }
+    Ok(texts)
+}
+
 pub(crate) async fn execute_change_set(
     cx: &Context,
     input: ExecuteChangeSetInput,
@@ -336,13 +353,18 @@ pub(crate) async fn execute_change_set(
     let name = input.change_set_name;
     let (stack, found) = named(cx, input.stack_name.as_deref(), &name).await?;
     if found.value.execution != "AVAILABLE" {
-        let text = format!(
-            "ChangeSet [{}] cannot be executed in its current status of [{}]",
-            found.value.id, found.value.status
-        );
+        let (kind, status) = match found.value.execution.as_str() {
+            "OBSOLETE" => ("execution status", "OBSOLETE"),
+            _ => ("status", found.value.status.as_str()),
+        };
+        let id = &found.value.id;
+        let text =
+            format!("ChangeSet [{id}] cannot be executed in its current {kind} of [{status}]");
         return Err(Error::new(codes::INVALID_CHANGE_SET_STATUS, text));
     }
     let set = &found.value;
+    // An operation without its template could never end.
+    set.target.processed.load(cx, stack.unique()).await?;
     let mut operation = operation(cx, set.kind, input.client_request_token);
     operation.target = set.target.clone();
     let on_failure = set.settings.on_failure.clone();

@@ -14,8 +14,8 @@ use crate::run::{CONCURRENT_MAX, Failures, Run, Step, reason};
 use crate::scope::Scope;
 use crate::steps::{Removal, removable};
 use crate::template::Template;
-use crate::types::{Job, Types};
 use crate::{nested, ownership};
+use hearth_kit::cloudformation::Job;
 
 impl Run<'_> {
     /// Deletes what the template does not have, and what was replaced. Returns those that failed.
@@ -44,6 +44,9 @@ impl Run<'_> {
                 }));
             }
             let Some((name, stored, failure)) = steps.next().await else {
+                if self.operation.kind == Kind::Update && !failures.is_empty() {
+                    self.abandon(&kept).await?;
+                }
                 return Ok(failures);
             };
             stored?;
@@ -53,6 +56,34 @@ impl Run<'_> {
                 None => drop(busy.remove(&name)),
             }
         }
+    }
+
+    /// Takes what an update could not delete out of the stack, so that no later one deletes it.
+    async fn abandon(&self, kept: &BTreeSet<String>) -> Result<(), Error> {
+        let resources = self.resources().clone();
+        for (name, mut resource) in resources {
+            if !kept.contains(&name) {
+                if resource.status != "DELETE_FAILED" {
+                    let reason = "A resource that could not be deleted depends on it.".to_owned();
+                    self.event(&name, &resource, ("DELETE_SKIPPED", Some(reason)))
+                        .await?;
+                }
+                self.forget(&name).await?;
+            } else if resource.replaced.take().is_some() {
+                (resource.status, resource.reason) = ("UPDATE_COMPLETE".to_owned(), None);
+                self.note(&name, resource).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Removes the record of a resource.
+    async fn forget(&self, name: &str) -> Result<(), Error> {
+        let mut plan = self.cx.plan();
+        plan.remove::<Resource>(&format!("{}/{name}", self.stack.unique()));
+        self.cx.commit(plan).await?;
+        self.resources().remove(name);
+        Ok(())
     }
 
     /// Deletes the resources whose creation failed halfway in an operation without rollback, so that
@@ -114,7 +145,7 @@ impl Run<'_> {
         let is_permitted = match policy {
             "" | "Delete" | "Snapshot" => true,
             // The resources that a rollback removes were created by the same operation.
-            "RetainExceptOnCreate" => operation.is_rollback && operation.kind != Kind::Delete,
+            "RetainExceptOnCreate" => self.facts.is_rollback,
             _ => false,
         };
         // An import that fails leaves its resources as they were.
@@ -165,11 +196,7 @@ impl Run<'_> {
             status = "DELETE_COMPLETE";
         }
         self.event(name, &resource, (status, None)).await?;
-        let mut plan = self.cx.plan();
-        plan.remove::<Resource>(&format!("{}/{name}", self.stack.unique()));
-        self.cx.commit(plan).await?;
-        self.resources().remove(name);
-        Ok(None)
+        self.forget(name).await.map(|()| None)
     }
 
     async fn fail_deletion(
@@ -191,7 +218,7 @@ impl Run<'_> {
         resource: &Resource,
         kept: &BTreeSet<String>,
     ) -> Result<(), Failure> {
-        let Some(kind) = Types::all().get(&resource.kind) else {
+        let Some(kind) = self.cx.platform.resource_types().get(&resource.kind) else {
             return Ok(());
         };
         let live = self.live(&resource.kind, kept);
@@ -215,6 +242,6 @@ impl Run<'_> {
             may_exist: false,
             begun: Mutex::default(),
         };
-        self.attempt(&job, kind.delete).await
+        self.attempt(&job, kind.handlers.delete).await
     }
 }

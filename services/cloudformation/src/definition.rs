@@ -11,7 +11,6 @@ use crate::parameters::{self, Parameter};
 use crate::scope::Scope;
 use crate::template::{Declared, Template};
 use crate::text::Text;
-use crate::types::Types;
 use crate::{invalid, macros, source};
 
 /// The parts of a request that define a stack.
@@ -38,6 +37,11 @@ pub(crate) struct Prepared {
 }
 
 impl Prepared {
+    /// Whether a transform has changed the template.
+    pub(crate) fn is_transformed(&self) -> bool {
+        self.processed != self.original
+    }
+
     /// Stores the template, and returns the definition.
     pub(crate) async fn store(self, cx: &Context, unique: &str) -> Result<Definition, Error> {
         let mut definition = self.definition;
@@ -151,7 +155,7 @@ fn check(
     };
     let unnamed = Stack::default();
     let scope = Scope::without_resources(cx, stack.unwrap_or(&unnamed), template, &definition);
-    template.check(Types::all(), |condition| {
+    template.check(cx.platform.resource_types(), |condition| {
         scope.holds(Some(condition)).unwrap_or(true)
     })?;
     // A condition that cannot be evaluated fails the operation before its first step.

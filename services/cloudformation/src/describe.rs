@@ -16,7 +16,6 @@ use crate::model::{
 use crate::stacks::{find, live};
 
 const PAGE: usize = 100;
-const UNCHECKED: &str = "NOT_CHECKED";
 
 pub(crate) fn parameters(definition: &Definition) -> Option<Vec<Parameter>> {
     let all = definition.parameters.iter();
@@ -53,6 +52,7 @@ fn shown(stack: Stack) -> ShownStack {
     let running = stack.operation.as_ref().map(|operation| &operation.target);
     let is_new = stack.current == Definition::default();
     let definition = running.filter(|_| is_new).unwrap_or(&stack.current).clone();
+    let (drift, checked_ms) = stack.drift_status();
     let (parent, root) = stack.settings.parent.unzip();
     // A stack whose creation failed counts as deleted at the time of its rollback.
     let is_undone = stack.status.starts_with("ROLLBACK_");
@@ -84,8 +84,8 @@ fn shown(stack: Stack) -> ShownStack {
         parent_id: parent,
         root_id: root,
         drift_information: Some(StackDriftInformation {
-            stack_drift_status: Some(UNCHECKED.to_owned()),
-            ..StackDriftInformation::default()
+            stack_drift_status: Some(drift),
+            last_check_timestamp: checked_ms.map(timestamp),
         }),
         ..ShownStack::default()
     }
@@ -116,6 +116,7 @@ pub(crate) async fn describe_stacks(
 }
 
 fn summary(stack: Stack) -> StackSummary {
+    let (drift, checked_ms) = stack.drift_status();
     let (parent, root) = stack.settings.parent.unzip();
     StackSummary {
         stack_id: Some(stack.id),
@@ -129,8 +130,8 @@ fn summary(stack: Stack) -> StackSummary {
         parent_id: parent,
         root_id: root,
         drift_information: Some(StackDriftInformationSummary {
-            stack_drift_status: Some(UNCHECKED.to_owned()),
-            ..StackDriftInformationSummary::default()
+            stack_drift_status: Some(drift),
+            last_check_timestamp: checked_ms.map(timestamp),
         }),
         ..StackSummary::default()
     }
@@ -194,6 +195,7 @@ pub(crate) async fn describe_stack_resource(
     let stack = stack.ok_or_else(|| invalid(format!("Stack '{stack_name}' does not exist")))?;
     let name = input.logical_resource_id;
     let resource = resource(cx, &stack, &name).await?;
+    let (drift, checked_ms) = resource.drift_status();
     Ok(DescribeStackResourceOutput {
         stack_resource_detail: Some(StackResourceDetail {
             stack_name: Some(stack.name),
@@ -206,8 +208,8 @@ pub(crate) async fn describe_stack_resource(
             resource_status_reason: resource.reason,
             metadata: Some("{}".to_owned()),
             drift_information: Some(StackResourceDriftInformation {
-                stack_resource_drift_status: Some(UNCHECKED.to_owned()),
-                ..StackResourceDriftInformation::default()
+                stack_resource_drift_status: Some(drift),
+                last_check_timestamp: checked_ms.map(timestamp),
             }),
             ..StackResourceDetail::default()
         }),
@@ -235,6 +237,7 @@ pub(crate) async fn describe_stack_resources(
     cx.each(&prefix, |found: Found<Resource>| {
         let name = found.name[prefix.len()..].to_owned();
         let resource = found.value;
+        let (drift, checked_ms) = resource.drift_status();
         resources.push(StackResource {
             stack_name: Some(stack.name.clone()),
             stack_id: Some(stack.id.clone()),
@@ -245,8 +248,8 @@ pub(crate) async fn describe_stack_resources(
             resource_status: Some(resource.status),
             resource_status_reason: resource.reason,
             drift_information: Some(StackResourceDriftInformation {
-                stack_resource_drift_status: Some(UNCHECKED.to_owned()),
-                ..StackResourceDriftInformation::default()
+                stack_resource_drift_status: Some(drift),
+                last_check_timestamp: checked_ms.map(timestamp),
             }),
             ..StackResource::default()
         });
@@ -299,6 +302,7 @@ pub(crate) async fn list_stack_resources(
     let prefix = format!("{}/", stack.unique());
     let take = |found: Found<Resource>| {
         let resource = found.value;
+        let (drift, checked_ms) = resource.drift_status();
         Some(StackResourceSummary {
             logical_resource_id: Some(found.name[prefix.len()..].to_owned()),
             physical_resource_id: physical(&resource),
@@ -307,8 +311,8 @@ pub(crate) async fn list_stack_resources(
             resource_status: Some(resource.status),
             resource_status_reason: resource.reason,
             drift_information: Some(StackResourceDriftInformationSummary {
-                stack_resource_drift_status: Some(UNCHECKED.to_owned()),
-                ..StackResourceDriftInformationSummary::default()
+                stack_resource_drift_status: Some(drift),
+                last_check_timestamp: checked_ms.map(timestamp),
             }),
             ..StackResourceSummary::default()
         })

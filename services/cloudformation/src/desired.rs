@@ -1,6 +1,7 @@
 //! The desired state of one resource, and the checks before its service is called.
 
 use hearth_kit::Failure;
+use hearth_kit::cloudformation::{Job, name_conflict};
 use serde_json::{Map, Value};
 
 use crate::dynamic;
@@ -37,10 +38,51 @@ impl Run<'_> {
             let account = self.cx.account().as_str();
             change.kind.add_defaults(&mut desired, changed, account);
         } else {
+            let is_final = self.operation.disable_rollback && !self.operation.is_rollback;
+            if change.wanted == Wanted::Replace && is_final {
+                let text = "Replacement type updates not supported on stack with disable-rollback.";
+                return Err(Failure::new("InvalidRequest", text, 400));
+            }
             self.check_name(change)?;
+            self.check_absent(change, &desired).await?;
         }
         desired.extend(self.import(change).cloned().into_iter().flatten());
         Ok(desired)
+    }
+
+    /// Checks that a new resource would not overwrite one of another stack, or one outside of stacks.
+    async fn check_absent(
+        &self,
+        change: &Change,
+        desired: &Map<String, Value>,
+    ) -> Result<(), Failure> {
+        let is_new = !change.is_interrupted && !self.operation.is_rollback;
+        if !change.kind.rules.is_exclusive || !is_new || self.import(change).is_some() {
+            return Ok(());
+        }
+        let job = Job {
+            cx: self.cx,
+            stack: &self.facts,
+            logical_id: &change.name,
+            kind: change.kind.name,
+            token: &change.resource.token,
+            given: Map::new(),
+            properties: desired.clone(),
+            changed: Default::default(),
+            before: None,
+            may_exist: false,
+            begun: Default::default(),
+        };
+        // A caller who may not read the resource may still create it.
+        if let Ok(Some(_)) = change.kind.actual_state(&job).await {
+            let schema = &change.kind.schema;
+            let names = schema.create_only.iter().filter_map(|name| job.text(name));
+            return Err(name_conflict(
+                job.kind,
+                &names.collect::<Vec<_>>().join("|"),
+            ));
+        }
+        Ok(())
     }
 
     /// Checks that no physical resource of the stack has the name of a new one. Many services would

@@ -7,13 +7,15 @@
 //! Templates, parameters, outputs and attributes may have secrets, and services quote inputs in their
 //! errors. So all of these are in the secret parts of the documents.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use hearth_core::iam::SessionAttributes;
+pub(crate) use hearth_kit::cloudformation::Physical;
 use hearth_kit::{Found, Stored, Watched};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
+use crate::drift::{Detection, Drift};
 use crate::parameters::Parameter;
 use crate::text::Text;
 
@@ -43,6 +45,9 @@ pub(crate) struct Stack {
     /// stack.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) request: Option<Request>,
+    /// The last drift detections, the newest last.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) detections: Vec<Detection>,
 }
 
 /// A change of one resource without a stack of its own.
@@ -89,6 +94,11 @@ pub(crate) struct Settings {
     pub(crate) parent: Option<(String, String)>,
     /// Whether a nested stack keeps its old resources until the update of its parent is complete.
     pub(crate) is_cleanup_deferred: bool,
+    /// The definition of a nested stack before the update of its parent, until that is complete.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) previous: Option<Definition>,
+    /// Whether the operation of a nested stack is part of its parent's rollback.
+    pub(crate) is_parent_rollback: bool,
 }
 
 /// The template of a stack with its parameters.
@@ -173,6 +183,7 @@ impl Stored for Stack {
         "reason",
         "request.digest",
         "request.failure",
+        "settings.previous.parameters",
     ];
 }
 
@@ -197,6 +208,12 @@ impl Stack {
     /// Returns the unique part of the id, with which the names of the stack's documents begin.
     pub(crate) fn unique(&self) -> &str {
         self.id.rsplit('/').next().unwrap_or_default()
+    }
+
+    /// Whether the stack is gone. One whose deletion has failed also has a deletion time.
+    pub(crate) fn is_deleted(&self) -> bool {
+        self.times.deleted_ms.is_some()
+            && !["DELETE_FAILED", "DELETE_IN_PROGRESS"].contains(&&*self.status)
     }
 
     /// Whether an operation is running.
@@ -241,34 +258,14 @@ pub(crate) struct Resource {
     /// Whether no other resource had the name of the template when the step began.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_name_free: bool,
+    /// The result of the last drift detection since the last change.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) drift: Option<Drift>,
 }
 
 impl Stored for Resource {
     const KIND: &'static str = "cloudformation/resource";
-    const SECRET: &'static [&'static str] = &["physical", "replaced", "reason"];
-}
-
-/// A resource as its service has it.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Physical {
-    /// The value of `Ref`.
-    pub(crate) id: String,
-    /// The values of `Fn::GetAtt`.
-    #[serde(default, skip_serializing_if = "Map::is_empty")]
-    pub(crate) attributes: Map<String, Value>,
-    /// The members that later calls to the service need.
-    #[serde(default, skip_serializing_if = "Map::is_empty")]
-    pub(crate) handle: Map<String, Value>,
-    /// The digest of each property, to find changes.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub(crate) digests: BTreeMap<String, String>,
-    /// The entries that the stack has set in the lists that others add to as well, such as tags.
-    /// `None`: the record does not know them.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) entries: Option<BTreeMap<String, BTreeSet<String>>>,
-    /// The handles of the updates that have failed since the last complete one.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) attempts: Vec<Map<String, Value>>,
+    const SECRET: &'static [&'static str] = &["physical", "replaced", "reason", "drift"];
 }
 
 /// An event of a stack. The names of documents are in the order of time, the newest first.

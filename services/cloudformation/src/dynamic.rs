@@ -17,10 +17,9 @@ const REFERENCES_MAX: usize = 60;
 /// The most references of one resource, with repeated ones. Each may insert 64 KB. The limit is ours.
 const RESOURCE_REFERENCES_MAX: usize = 200;
 
-/// Whether a text has a reference to a secret. Plain parameters, `{{resolve:ssm:...}}`, are none.
-pub(crate) fn has_secret(text: &str) -> bool {
-    let mut references = text.split(BEGIN).skip(1);
-    references.any(|reference| !reference.starts_with("ssm:"))
+/// Whether a value has a reference.
+pub(crate) fn has_reference(value: &Value) -> bool {
+    text(value).contains(BEGIN)
 }
 
 /// Replaces all references in a value.

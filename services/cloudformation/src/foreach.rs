@@ -133,7 +133,12 @@ fn substituted(value: &Value, of: (&str, &str), room: &mut Room) -> Result<Value
             for (name, value) in members {
                 out.insert(replaced(name, of, room)?, substituted(value, of, room)?);
             }
-            Value::Object(out)
+            match out.get("Fn::Sub") {
+                Some(Value::String(text)) if out.len() == 1 && !text.contains("${") => {
+                    text.as_str().into()
+                }
+                _ => Value::Object(out),
+            }
         }
         other => other.clone(),
     })

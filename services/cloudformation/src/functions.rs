@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use hearth_core::bounded::{Allowance, json};
+pub(crate) use hearth_kit::cloudformation::{boolean, text};
 use serde_json::{Map, Value};
 
 /// The deepest nesting of functions. The limit is ours.
@@ -238,20 +239,6 @@ fn list(value: Value) -> Vec<Value> {
         Value::Null => Vec::new(),
         one => vec![one],
     }
-}
-
-/// Returns a value as text.
-pub(crate) fn text(value: &Value) -> String {
-    match value {
-        Value::String(text) => text.clone(),
-        Value::Null => String::new(),
-        other => other.to_string(),
-    }
-}
-
-/// Returns a boolean, which templates may write as a string.
-pub(crate) fn boolean(value: &Value) -> Option<bool> {
-    text(value).to_ascii_lowercase().parse().ok()
 }
 
 fn not_boolean() -> Unresolved {

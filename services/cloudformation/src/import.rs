@@ -3,29 +3,36 @@
 
 use std::collections::BTreeMap;
 
-use hearth_kit::{Context, Error, Failure};
+use hearth_kit::{Context, Error, Failure, Found};
 use serde_json::{Map, Value};
 
-use crate::documents::Physical;
+use hearth_kit::cloudformation::ResourceType;
+
+use crate::documents::{Physical, Resource, Stack};
 use crate::invalid;
 use crate::model::ResourceToImport;
 use crate::preview::Change;
 use crate::template::Template;
-use crate::types::reading::{read, readable};
-use crate::types::schema::Schema;
-use crate::types::{Doing, Job};
+use hearth_kit::cloudformation::Schema;
+use hearth_kit::cloudformation::{Job, ResourceFuture};
+
+/// Returns a type whose resources can be read without a stack.
+pub(crate) fn importable(cx: &Context, kind: &str) -> Option<&'static ResourceType> {
+    let kind = cx.platform.resource_types().get(kind);
+    kind.filter(|kind| kind.is_importable())
+}
 
 /// Reads the resource that the properties of a job identify.
-pub(crate) fn adopt<'a>(job: &'a Job<'a>) -> Doing<'a, Physical> {
+pub(crate) fn adopt<'a>(job: &'a Job<'a>) -> ResourceFuture<'a, Physical> {
     Box::pin(async move {
-        let of = readable(job.kind).ok_or_else(|| unsupported(job.kind))?;
-        let identifier = identifier(of.0, &job.properties);
-        let found = read(job.cx, of, &identifier).await?;
+        let of = importable(job.cx, job.kind).ok_or_else(|| unsupported(job.kind))?;
+        let identifier = identifier(&of.schema, &job.properties);
+        let found = of.read(job.cx, &identifier).await?;
         let missing = || {
             let text = format!(
                 "Resource of type '{}' with identifier '{}' was not found.",
                 job.kind,
-                of.0.identifier(&identifier)
+                of.schema.identifier(&identifier)
             );
             Failure::new("NotFound", text, 404)
         };
@@ -51,12 +58,12 @@ const CLAIMED: [&str; 4] = [
 
 /// Whether no resource has the name that a template gives to a new one.
 pub(crate) async fn is_free(cx: &Context, kind: &str, properties: &Map<String, Value>) -> bool {
-    let claimed = readable(kind).filter(|_| CLAIMED.contains(&kind));
+    let claimed = importable(cx, kind).filter(|_| CLAIMED.contains(&kind));
     let Some(of) = claimed else {
         return false;
     };
-    let identifier = identifier(of.0, properties);
-    !identifier.is_empty() && matches!(read(cx, of, &identifier).await, Ok(None))
+    let identifier = identifier(&of.schema, properties);
+    !identifier.is_empty() && matches!(of.read(cx, &identifier).await, Ok(None))
 }
 
 /// Checks that no new resource of a change set exists already under the name in the template.
@@ -66,13 +73,13 @@ pub(crate) async fn is_free(cx: &Context, kind: &str, properties: &Map<String, V
 pub(crate) async fn check_free(cx: &Context, changes: &[Change]) -> Result<(), Error> {
     for change in changes.iter().filter(|change| change.action == "Add") {
         let properties = change.after.as_ref().and_then(Value::as_object);
-        let named = readable(&change.kind).zip(properties);
+        let named = importable(cx, &change.kind).zip(properties);
         let Some((of, properties)) = named else {
             continue;
         };
-        let identifier = identifier(of.0, properties);
-        let is_named = identifier.len() == of.0.identifier.len();
-        if is_named && matches!(read(cx, of, &identifier).await, Ok(Some(_))) {
+        let identifier = identifier(&of.schema, properties);
+        let is_named = identifier.len() == of.schema.identifier.len();
+        if is_named && matches!(of.read(cx, &identifier).await, Ok(Some(_))) {
             return Err(invalid(format!(
                 "The resource {} exists already. Import it first, by a change set of the type IMPORT with ResourcesToImport.",
                 change.name
@@ -92,6 +99,7 @@ fn unsupported(kind: &str) -> Failure {
 /// # Errors
 /// The template has no such resource, or its type cannot be imported.
 pub(crate) fn identifiers(
+    cx: &Context,
     template: &Template,
     given: Vec<ResourceToImport>,
 ) -> Result<BTreeMap<String, Map<String, Value>>, Error> {
@@ -105,7 +113,8 @@ pub(crate) fn identifiers(
                 format!("Resources [{name}] are missing in the template or have another type");
             invalid(text)
         })?;
-        let (schema, _) = readable(&kind).ok_or_else(|| invalid(unsupported(&kind).message))?;
+        let of = importable(cx, &kind).ok_or_else(|| invalid(unsupported(&kind).message))?;
+        let schema = &of.schema;
         if !declared.has("DeletionPolicy") {
             let text =
                 format!("Resources [{name}] must have a DeletionPolicy attribute to be imported");
@@ -136,6 +145,28 @@ pub(crate) fn identifiers(
     Ok(found)
 }
 
+/// Checks that a resource belongs to no stack.
+async fn check_unowned(cx: &Context, kind: &str, id: &str) -> Result<(), Error> {
+    let mut owners = Vec::new();
+    cx.each("", |found: Found<Resource>| {
+        if found.value.kind == kind && found.value.physical.is_some_and(|one| one.id == id) {
+            owners.push(found.name);
+        }
+    })
+    .await?;
+    let is_owner = |stack: &Stack| {
+        stack.request.is_none() && owners.iter().any(|name| name.starts_with(stack.unique()))
+    };
+    let stacks = cx.platform.mirror().all::<Stack>(cx.account(), "");
+    match stacks.iter().find(|(_, stack)| is_owner(stack)) {
+        Some((_, stack)) => Err(invalid(format!(
+            "{id} already exists in stack {}",
+            stack.id
+        ))),
+        None => Ok(()),
+    }
+}
+
 /// Checks that a change set imports resources and changes nothing else, and that the resources exist.
 ///
 /// # Errors
@@ -159,19 +190,21 @@ pub(crate) async fn check(
         return Err(invalid(text));
     }
     for change in changes {
-        let Some((of, identifier)) = readable(&change.kind).zip(imports.get(&change.name)) else {
+        let Some((of, identifier)) = importable(cx, &change.kind).zip(imports.get(&change.name))
+        else {
             continue;
         };
-        let found = read(cx, of, identifier).await;
+        let found = of.read(cx, identifier).await;
         let found = found.map_err(|failure| invalid(failure.message))?;
         let found = found.ok_or_else(|| {
             let text = format!(
                 "Resource of type '{}' with identifier '{}' was not found.",
                 change.kind,
-                of.0.identifier(identifier)
+                of.schema.identifier(identifier)
             );
             invalid(text)
         })?;
+        check_unowned(cx, &change.kind, &found.physical.id).await?;
         "Import".clone_into(&mut change.action);
         change.physical_id = Some(found.physical.id);
     }

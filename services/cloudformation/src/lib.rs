@@ -7,7 +7,8 @@
 //! - `macros`, `serverless`, `foreach`: transforms.
 //! - `steps`: the decisions of an operation. `run` does what they say, `work` finds operations.
 //! - `desired`, `ownership`, `cleanup`: the state that a resource gets, and what may be deleted.
-//! - `types`: how each type of resource is made, changed and deleted.
+//! - `types`: CloudFormation's own resource types. The others are in their services.
+//! - `drift`: the differences between a template and its resources.
 //! - `import`: existing resources that become part of a stack.
 //! - `requests`: changes of single resources, for the Cloud Control API.
 //! - `stacks`, `change_sets`, `describe`, `events`, `exports`, `templates`: the handlers.
@@ -21,6 +22,7 @@ mod definition;
 mod describe;
 mod desired;
 mod documents;
+mod drift;
 mod dynamic;
 mod events;
 mod exports;
@@ -55,7 +57,6 @@ mod types;
 #[cfg(test)]
 mod update_tests;
 mod work;
-mod xml;
 
 use std::sync::LazyLock;
 
@@ -71,6 +72,7 @@ static MODEL: LazyLock<Model> = LazyLock::new(|| Model::read(include_str!("../mo
 /// Returns the service with its operations and their handlers.
 pub fn service() -> Service {
     Service::new(&MODEL, |_, _, _| Vec::new())
+        .providing(&types::PROVIDER)
         .authorizing(access::authorize)
         .with_keys(access::KEYS)
         .tagged(access::tags)
@@ -89,6 +91,10 @@ pub fn service() -> Service {
         .on(describe::describe_stacks)
         .on(describe::list_stack_resources)
         .on(describe::list_stacks)
+        .on(drift::describe_stack_drift_detection_status)
+        .on(drift::describe_stack_resource_drifts)
+        .on(drift::detect_stack_drift)
+        .on(drift::detect_stack_resource_drift)
         .on(events::describe_stack_events)
         .on(exports::list_exports)
         .on(exports::list_imports)
@@ -103,11 +109,6 @@ pub fn service() -> Service {
         .on(templates::get_template)
         .on(templates::get_template_summary)
         .on(templates::validate_template)
-}
-
-/// Returns the names of the resource types that stacks can have.
-pub fn resource_types() -> impl Iterator<Item = &'static str> {
-    types::Types::all().names()
 }
 
 /// Returns the refusal of a request or of a template.

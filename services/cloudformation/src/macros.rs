@@ -16,8 +16,8 @@ use crate::documents::Physical;
 use crate::functions::{Known, Output, Unresolved, resolve, text};
 use crate::parameters::Parameter;
 use crate::template::Template;
-use crate::types::Job;
 use crate::{foreach, invalid, serverless, source};
+use hearth_kit::cloudformation::Job;
 
 /// The transform of SAM.
 pub(crate) const SERVERLESS: &str = "AWS::Serverless-2016-10-31";
@@ -112,7 +112,7 @@ pub(crate) fn has_any(template: &Template) -> bool {
             _ => false,
         }
     }
-    !template.transforms().is_empty() || inside(template.root())
+    !template.root()["Transform"].is_null() || inside(template.root())
 }
 
 /// Carries out all transforms of a template.
@@ -149,7 +149,10 @@ pub(crate) async fn process(
         let (name, own) = match transform {
             Value::String(name) => (name.clone(), Value::Null),
             other => (
-                other.get("Name").map(text).unwrap_or_default(),
+                other["Name"]
+                    .as_str()
+                    .map(str::to_owned)
+                    .ok_or_else(|| invalid("Key Name of transform definition must be a string."))?,
                 other.get("Parameters").cloned().unwrap_or_default(),
             ),
         };

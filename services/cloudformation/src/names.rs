@@ -1,30 +1,8 @@
-//! The names that CloudFormation gives to resources without one: `stack-Logical-1A2B3C4D5E6F`.
+//! The names of stacks.
 
 use hearth_kit::Error;
-use sha2::{Digest as _, Sha256};
 
 use crate::invalid;
-
-/// The characters of the random part.
-const LETTERS: &[u8; 36] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789";
-const RANDOM_LENGTH: usize = 12;
-
-/// Returns a name with at most `max` characters. The same token gives the same name, so that a step
-/// that is repeated does not make a second resource.
-pub(crate) fn physical(stack: &str, logical: &str, token: &str, max: usize) -> String {
-    let digest = Sha256::digest(token.as_bytes());
-    let random = digest.iter().take(RANDOM_LENGTH);
-    let random: String = random
-        .map(|byte| char::from(LETTERS[usize::from(*byte) % LETTERS.len()]))
-        .collect();
-    let room = max.saturating_sub(RANDOM_LENGTH + 2);
-    // Both names keep a part of their beginning.
-    let of_logical = logical
-        .len()
-        .min(room.saturating_sub(stack.len().min(room / 2)));
-    let of_stack = stack.len().min(room - of_logical);
-    format!("{}-{}-{random}", &stack[..of_stack], &logical[..of_logical])
-}
 
 /// Checks the name of a stack.
 ///
@@ -47,16 +25,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_repeatable_and_fit() {
-        let name = physical("my-stack", "Function", "t1", 64);
-        assert!(
-            name.starts_with("my-stack-Function-") && name.len() == 30,
-            "{name}"
-        );
-        assert_eq!(name, physical("my-stack", "Function", "t1", 64));
-        assert_ne!(name, physical("my-stack", "Function", "t2", 64));
-        let long = physical(&"s".repeat(100), &"L".repeat(100), "t", 64);
-        assert!(long.len() <= 64 && long.contains("s-L"), "{long}");
+    fn names_have_letters_digits_and_hyphens() {
         assert!(
             check_stack("a-1").is_ok() && check_stack("1a").is_err() && check_stack("a_b").is_err()
         );

@@ -5,19 +5,21 @@ use std::time::Duration;
 use hearth_kit::{Context, Error, Failure};
 use serde_json::{Map, Value, json};
 
-use crate::documents::{Kind, Output, Physical, Stack};
+use crate::documents::{Event, Kind, Output, Physical, Stack};
 use crate::functions::text;
 use crate::model::{
     ContinueUpdateRollbackInput, CreateStackInput, DeleteStackInput, Parameter, Tag,
     UpdateStackInput,
 };
 use crate::stacks::{self, Cleanup};
-use crate::types::Job;
+use hearth_kit::cloudformation::Job;
 
 pub(crate) const TYPE: &str = "AWS::CloudFormation::Stack";
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 /// The longest operation: a day.
 const LOOKS_MAX: u32 = 432_000;
+/// The number of events that are searched for the reason of a failure.
+const EVENTS_MAX: usize = 500;
 const CAPABILITIES: [&str; 3] = [
     "CAPABILITY_IAM",
     "CAPABILITY_NAMED_IAM",
@@ -87,6 +89,9 @@ pub(crate) async fn update(job: &Job<'_>) -> Result<Physical, Failure> {
         stacks::continue_update_rollback(job.cx, input).await?;
         idle(job.cx, &name).await?;
     }
+    if job.stack.is_rollback {
+        return roll_back(job, &name).await;
+    }
     match stacks::update(job.cx, input, Cleanup::Deferred).await {
         // The nested stack may have rolled back by itself.
         Err(error) if error.message().contains("No updates are to be performed") => {
@@ -95,6 +100,24 @@ pub(crate) async fn update(job: &Job<'_>) -> Result<Physical, Failure> {
         Err(error) => Err(error.into()),
         Ok(_) => settled(job, &name, "UPDATE_COMPLETE").await,
     }
+}
+
+/// Gives a nested stack its stored definition back. The object at its URL may have changed since.
+async fn roll_back(job: &Job<'_>, name: &str) -> Result<Physical, Failure> {
+    let updated = idle(job.cx, name).await?;
+    if let Some(stack) = updated.filter(|stack| stack.status == "UPDATE_COMPLETE")
+        && let Some(previous) = &stack.settings.previous
+    {
+        let mut operation = stacks::operation(job.cx, Kind::Update, None);
+        operation.target = previous.clone();
+        let mark = |stack: &mut Stack| {
+            stack.settings.is_cleanup_deferred = true;
+            stack.settings.is_parent_rollback = true;
+        };
+        stacks::begin(job.cx, &stack, operation, mark).await?;
+        return settled(job, name, "UPDATE_COMPLETE").await;
+    }
+    settled(job, name, "UPDATE_ROLLBACK_COMPLETE").await
 }
 
 /// Lets a nested stack delete the resources that it has kept for a rollback of its parent.
@@ -110,7 +133,13 @@ pub(crate) async fn clean_up(cx: &Context, id: &str) -> Result<(), Error> {
         let mut operation = stacks::operation(cx, Kind::Update, None);
         operation.is_rollback = stack.status == "UPDATE_ROLLBACK_COMPLETE";
         operation.target = stack.current.clone();
-        stacks::begin(cx, &stack, operation, |_| {}).await?;
+        let is_parent_rollback = stack.settings.is_parent_rollback;
+        let release = |stack: &mut Stack| {
+            stack.settings.is_cleanup_deferred = false;
+            stack.settings.is_parent_rollback = is_parent_rollback;
+            stack.settings.previous = None;
+        };
+        stacks::begin(cx, &stack, operation, release).await?;
         idle(cx, name).await?;
     }
     Ok(())
@@ -135,19 +164,37 @@ pub(crate) async fn delete(job: &Job<'_>) -> Result<(), Failure> {
         stack_name: name.clone(),
         ..DeleteStackInput::default()
     };
-    stacks::delete_stack(job.cx, input).await?;
+    let is_rollback = job.stack.is_rollback;
+    stacks::delete(job.cx, input, |settings| {
+        settings.is_parent_rollback = is_rollback
+    })
+    .await?;
     match idle(job.cx, &name).await? {
         None => Ok(()),
-        Some(stack) => Err(failed(&stack)),
+        Some(stack) => Err(failed(job.cx, &stack).await),
     }
 }
 
-fn failed(stack: &Stack) -> Failure {
-    let reason = stack.reason.clone().unwrap_or_default();
-    let text = format!(
-        "Embedded stack {} was not successfully created: {reason}",
-        stack.id
-    );
+/// Returns the failure of a nested stack, with the reason of the first resource that failed.
+async fn failed(cx: &Context, stack: &Stack) -> Failure {
+    let (prefix, id) = (format!("{}/", stack.unique()), &stack.id);
+    let (events, _) = cx
+        .scan::<Event>(&prefix, None, EVENTS_MAX)
+        .await
+        .unwrap_or_default();
+    let events = events.into_iter().map(|found| found.value);
+    let of_operation = events.take_while(|one| one.reason.as_deref() != Some("User Initiated"));
+    let first = of_operation
+        .filter(|one| one.status.ends_with("_FAILED"))
+        .last();
+    let cause = first.and_then(|one| Some(format!("{}: {}", one.resource, one.reason?)));
+    let reason = cause.or_else(|| stack.reason.clone()).unwrap_or_default();
+    let verb = match stack.status.split('_').next() {
+        Some("UPDATE") => "updated",
+        Some("DELETE") => "deleted",
+        _ => "created",
+    };
+    let text = format!("Embedded stack {id} was not successfully {verb}: {reason}");
     Failure::new("NotStabilized", text, 400)
 }
 
@@ -159,7 +206,7 @@ async fn settled(job: &Job<'_>, name: &str, accepted: &str) -> Result<Physical, 
         return Err(Failure::new("NotFound", text, 404));
     };
     if !["CREATE_COMPLETE", "UPDATE_COMPLETE", accepted].contains(&stack.status.as_str()) {
-        return Err(failed(&stack));
+        return Err(failed(job.cx, &stack).await);
     }
     let attribute = |output: Output| (format!("Outputs.{}", output.name), output.value.into());
     Ok(Physical {

@@ -8,14 +8,8 @@ use serde_json::{Map, Value};
 
 use crate::documents::Physical;
 use crate::functions::text;
-use crate::types::Type;
+use hearth_kit::cloudformation::{Entries, ResourceType};
 
-/// The digest of a property whose state in the service is not known. It equals no real digest.
-const UNKNOWN: &str = "?";
-/// The member of a handle with the id of the resource whose settings this one has overwritten.
-pub(crate) const PREDECESSOR: &str = "Predecessor";
-/// The most failed updates in a row that a record remembers.
-const ATTEMPTS_MAX: usize = 4;
 /// The properties to which other resources and clients add entries too, each with the member that
 /// names an entry.
 const SHARED: [(&str, &str); 5] = [
@@ -25,9 +19,6 @@ const SHARED: [(&str, &str); 5] = [
     ("Tags", "Key"),
     ("Targets", "Id"),
 ];
-
-/// The names of entries, by property.
-pub(crate) type Entries = BTreeMap<String, BTreeSet<String>>;
 
 /// Returns the entries that a resource adds to shared lists.
 pub(crate) fn entries(
@@ -54,43 +45,16 @@ pub(crate) fn entries(
     all
 }
 
-impl Physical {
-    /// Records that the state of some properties is unknown, so that the next update sets them.
-    pub(crate) fn invalidate(&mut self, properties: impl IntoIterator<Item = String>) {
-        let unknown = properties.into_iter();
-        self.digests
-            .extend(unknown.map(|name| (name, UNKNOWN.to_owned())));
-    }
-
-    /// Records entries that an update is about to add.
-    pub(crate) fn add_entries(&mut self, added: Entries) {
-        if let Some(entries) = &mut self.entries {
-            for (property, names) in added {
-                entries.entry(property).or_default().extend(names);
-            }
-        }
-    }
-
-    /// Records the handle of an update that failed.
-    pub(crate) fn add_attempt(&mut self, handle: Map<String, Value>) {
-        if self.attempts.len() == ATTEMPTS_MAX {
-            self.attempts.remove(0);
-        }
-        self.attempts.push(handle);
-    }
-
-    /// Returns the handle of the last complete change, then those of the failed updates.
-    pub(crate) fn handles(&self) -> impl Iterator<Item = &Map<String, Value>> {
-        std::iter::once(&self.handle).chain(&self.attempts)
-    }
-}
-
 /// Returns the part of a physical resource that another one of its type does not own too.
-pub(crate) fn without(kind: &Type, mut own: Physical, other: &Physical) -> Option<Physical> {
+pub(crate) fn without(
+    kind: &ResourceType,
+    mut own: Physical,
+    other: &Physical,
+) -> Option<Physical> {
     if kind.is_custom() {
         return Some(own);
     }
-    if !kind.rules().is_attachment {
+    if !kind.rules.is_attachment {
         // Other ids are unique only within the parent that the handle names.
         let is_same_parent = own.id.starts_with("arn:") || own.handle == other.handle;
         return (own.id != other.id || !is_same_parent).then_some(own);
@@ -116,13 +80,16 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::types::Types;
 
     #[test]
     fn a_deletion_leaves_what_another_resource_owns() {
         let left = |kind: &str, own: Value, other: Value| {
             let [own, other] = [own, other].map(|one| serde_json::from_value(one).unwrap());
-            let left = without(Types::all().get(kind).unwrap(), own, &other);
+            let left = without(
+                crate::tests::resource_types().get(kind).unwrap(),
+                own,
+                &other,
+            );
             left.map(|left| Value::Object(left.handle))
         };
         let queues = |id: &str, all: &[&str]| json!({ "id": id, "handle": { "Queues": all } });
@@ -132,9 +99,9 @@ mod tests {
             left(policy, queues("1", &["a", "b"]), queues("2", &["a"])),
             Some(json!({ "Queues": ["b"] }))
         );
-        let stage = |api: &str| json!({ "id": "prod", "handle": { "RestApiId": api } });
-        assert!(left("AWS::ApiGateway::Stage", stage("a"), stage("b")).is_some());
-        assert!(left("AWS::ApiGateway::Stage", stage("a"), stage("a")).is_none());
+        let stage = |api: &str| json!({ "id": "prod", "handle": { "ApiId": api } });
+        assert!(left("AWS::ApiGatewayV2::Stage", stage("a"), stage("b")).is_some());
+        assert!(left("AWS::ApiGatewayV2::Stage", stage("a"), stage("a")).is_none());
         assert!(left("Custom::Thing", stage("a"), stage("a")).is_some());
     }
 }

@@ -14,11 +14,11 @@ use crate::run::Run;
 use crate::scope::Scope;
 use crate::steps::{Wanted, ready, wanted};
 use crate::template::{Declared, Template, resolve_properties};
-use crate::types::{StackFacts, Type, Types};
 use crate::{exports, invalid};
+use hearth_kit::cloudformation::{ResourceType, StackFacts};
 
 /// The text for a value that is known after the change alone.
-const UNKNOWN: &str = "{{changeSet:KNOWN_AFTER_APPLY}}";
+pub(crate) const UNKNOWN: &str = "{{changeSet:KNOWN_AFTER_APPLY}}";
 
 /// A change of one resource.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -172,7 +172,7 @@ fn check_types(template: &Template, resources: &BTreeMap<String, Resource>) -> R
 }
 
 /// Returns a definition whose hidden parameters have asterisks as values.
-fn without_secrets(definition: &Definition) -> Definition {
+pub(crate) fn without_secrets(definition: &Definition) -> Definition {
     let mut shown = definition.clone();
     for parameter in shown.parameters.values_mut().filter(|one| one.is_hidden) {
         (parameter.value, parameter.resolved) = (parameter.shown(), None);
@@ -245,7 +245,7 @@ impl Preview<'_> {
         resource: Option<&Resource>,
         (fresh, changed): (&BTreeSet<String>, &BTreeSet<String>),
     ) -> Result<Option<Change>, Error> {
-        let Some(kind) = Types::all().get(declared.kind) else {
+        let Some(kind) = self.new.cx.platform.resource_types().get(declared.kind) else {
             return Ok(None);
         };
         let given = masked(declared.properties(), fresh);
@@ -402,7 +402,11 @@ fn detail(
 }
 
 /// Returns the properties that may get another attribute of a resource that changes in place.
-fn possible(declared: &Declared<'_>, kind: &Type, changed: &BTreeSet<String>) -> Vec<Detail> {
+fn possible(
+    declared: &Declared<'_>,
+    kind: &ResourceType,
+    changed: &BTreeSet<String>,
+) -> Vec<Detail> {
     let properties = declared.properties().as_object();
     let one = |(property, value): (&String, &Value)| {
         let found = references(value).into_iter();

@@ -6,14 +6,13 @@ use hearth_kit::{Context, Error, Failure};
 use serde_json::{Map, Value};
 
 use crate::documents::{Event, Physical, Resource};
-use crate::dynamic::has_secret;
 use crate::events;
 use crate::functions::text;
 use crate::notices;
 use crate::ownership;
 use crate::run::{Change, Run, new};
 use crate::steps::Wanted;
-use crate::types::Type;
+use hearth_kit::cloudformation::ResourceType;
 
 /// The longest property that is kept as an attribute. The limit is ours.
 const ATTRIBUTE_MAX_BYTES: usize = 256;
@@ -65,11 +64,9 @@ fn with_properties(mut made: Physical, properties: &Map<String, Value>) -> Physi
         let given = text(value);
         let is_short =
             !value.is_object() && !value.is_array() && given.len() <= ATTRIBUTE_MAX_BYTES;
-        let is_known = made.attributes.contains_key(name);
-        // A reference to a secret stays one. The type itself knows the values of other references.
-        let is_secret = has_secret(&given);
-        let is_kept = is_known && !is_secret && given.contains("{{resolve:");
-        if is_known && is_secret || is_short && !is_kept {
+        // A dynamic reference stays one, unless the type itself reports the value.
+        let is_reported = made.attributes.contains_key(name) && given.contains("{{resolve:");
+        if is_short && !is_reported {
             made.attributes.insert(name.clone(), value.clone());
         }
     }
@@ -83,7 +80,7 @@ impl Run<'_> {
     pub(crate) async fn journaling(
         &self,
         name: &str,
-        kind: &Type,
+        kind: &ResourceType,
         is_interrupted: bool,
     ) -> Result<Context, Error> {
         let phase = if self.operation.is_rollback {
@@ -111,13 +108,14 @@ impl Run<'_> {
     ) -> Result<(), Error> {
         let (name, kind, mut resource) = (&change.name, change.kind, change.resource);
         // The attributes of a custom resource are its function's alone.
-        if !kind.attributes.contains(&"*") {
+        if !kind.handlers.attributes.contains(&"*") {
             if let Wanted::Update(changed) = &change.wanted {
                 let is_removed =
                     |name: &String| changed.contains(name) && !change.properties.contains_key(name);
                 let attributes = &mut physical.attributes;
-                attributes
-                    .retain(|name, _| !is_removed(name) || kind.attributes.contains(&&**name));
+                attributes.retain(|name, _| {
+                    !is_removed(name) || kind.handlers.attributes.contains(&&**name)
+                });
             }
             physical = with_properties(physical, &change.properties);
         }
@@ -133,7 +131,7 @@ impl Run<'_> {
         {
             resource.replaced = Some(before);
         }
-        resource.physical = Some(physical);
+        (resource.physical, resource.drift) = (Some(physical), None);
         if verb == "CREATE" {
             let started = Some("Resource creation Initiated".to_owned());
             self.event(name, &resource, ("CREATE_IN_PROGRESS", started))
@@ -151,12 +149,12 @@ impl Run<'_> {
     async fn invalidate_predecessors(
         &self,
         name: &str,
-        kind: &Type,
+        kind: &ResourceType,
         new: &Physical,
     ) -> Result<(), Error> {
         let is_overwritten = |(other, resource): &(&String, &Resource)| {
             let is_shared = |old: &Physical| {
-                let predecessor = new.handle.get(ownership::PREDECESSOR);
+                let predecessor = new.handle.get(hearth_kit::cloudformation::PREDECESSOR);
                 predecessor.is_some_and(|id| *id == old.id)
                     || ownership::without(kind, old.clone(), new).is_none_or(|left| left != *old)
             };
@@ -297,24 +295,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_secret_is_no_attribute() {
-        let long = "a".repeat(300) + "{{resolve:secretsmanager:s}}";
-        let both = "{{resolve:ssm:p}}{{resolve:secretsmanager:s}}";
-        for (given, kept) in [
-            ("{{resolve:ssm:p}}", "hunter2"),
-            ("{{resolve:ssm-secure:p}}", "{{resolve:ssm-secure:p}}"),
-            (both, both),
-            (long.as_str(), long.as_str()),
-        ] {
-            let known = json!({ "Value": "hunter2" });
-            let made = Physical {
-                attributes: known.as_object().cloned().unwrap(),
-                ..Physical::default()
-            };
-            let given = json!({ "Value": given });
-            let made = with_properties(made, given.as_object().unwrap());
-            assert_eq!(made.attributes["Value"], kept);
-        }
+    fn a_secret_is_an_attribute_only_if_the_type_reports_it() {
+        let reference = "{{resolve:secretsmanager:s}}";
+        let reported =
+            hearth_kit::cloudformation::physical("p", json!({ "Value": "hunter2" }), Value::Null);
+        let given = json!({ "Description": reference, "Value": reference });
+        let attributes = with_properties(reported, given.as_object().unwrap()).attributes;
+        assert_eq!(
+            Value::from(attributes),
+            json!({ "Description": reference, "Value": "hunter2" })
+        );
     }
 
     #[test]

@@ -9,14 +9,13 @@ use sha2::{Digest as _, Sha256};
 
 use crate::definition::{Asked, prepare};
 use crate::documents::{Deleted, Event, Kind, Physical, Request, Resource, Settings, Stack, Times};
+use crate::import::importable;
 use crate::record::parts_of;
 use crate::run::{Run, new};
 use crate::stacks::{check_role, operation};
 use crate::steps::Phase;
 use crate::text::Text;
-use crate::types::Types;
-use crate::types::reading::{self, readable};
-pub use crate::types::schema::Schema;
+pub use hearth_kit::cloudformation::{ResourceState, Schema};
 
 /// The beginning of the stacks' names. Names of resources without one begin with it too.
 const PREFIX: &str = "cloudcontrol";
@@ -27,23 +26,15 @@ const STACK_KEPT_MS: u64 = 90 * 24 * 3_600_000;
 /// The documents that one transaction deletes.
 const AT_ONCE: usize = 50;
 
-/// A resource as its service has it.
-#[derive(Clone, Debug, Default)]
-pub struct Found {
-    /// The properties that can be read.
-    pub properties: Map<String, Value>,
-    physical: Physical,
-}
-
 /// A change of a resource.
 #[derive(Clone, Debug)]
 pub enum Change {
     /// A new resource gets these properties.
     Create(Map<String, Value>),
     /// A resource that was read gets these properties.
-    Update(Found, Map<String, Value>),
+    Update(ResourceState, Map<String, Value>),
     /// A resource that was read is deleted.
-    Delete(Found),
+    Delete(ResourceState),
 }
 
 /// The progress of a change.
@@ -97,9 +88,9 @@ pub fn acting(cx: &Context, role: Option<&String>) -> Result<Context, Error> {
 
 /// Whether Hearth has a type, and whether its resources can be read. Only those can be changed without
 /// a stack.
-pub fn knows(kind: &str) -> (bool, Option<&'static Schema>) {
-    let schema = readable(kind).map(|(schema, _)| schema);
-    (Types::all().get(kind).is_some(), schema)
+pub fn knows(cx: &Context, kind: &str) -> (bool, Option<&'static Schema>) {
+    let schema = importable(cx, kind).map(|kind| &kind.schema);
+    (cx.platform.resource_types().get(kind).is_some(), schema)
 }
 
 /// Reads a resource. `identifier` has the properties of its identifier.
@@ -110,15 +101,11 @@ pub async fn read(
     cx: &Context,
     kind: &str,
     identifier: &Map<String, Value>,
-) -> Result<Option<Found>, Failure> {
-    let Some(of) = readable(kind) else {
-        return Ok(None);
-    };
-    let found = reading::read(cx, of, identifier).await?;
-    Ok(found.map(|found| Found {
-        properties: found.properties,
-        physical: found.physical,
-    }))
+) -> Result<Option<ResourceState>, Failure> {
+    match importable(cx, kind) {
+        Some(kind) => kind.read(cx, identifier).await,
+        None => Ok(None),
+    }
 }
 
 /// Lists the resources of a type with some of their properties, and the token of the next page. `model`
@@ -131,15 +118,15 @@ pub async fn list(
     kind: &str,
     (model, token): (&Map<String, Value>, Option<&str>),
 ) -> Result<(Vec<Map<String, Value>>, Option<String>), Failure> {
-    match readable(kind) {
-        Some(of) => reading::list(cx, of, (model, token)).await,
+    match importable(cx, kind) {
+        Some(of) => of.list(cx, model, token).await,
         None => Ok((Vec::new(), None)),
     }
 }
 
 /// Whether a change of a property needs a new resource.
-pub fn is_fixed(kind: &str, property: &str) -> bool {
-    let fixed = Types::all().get(kind);
+pub fn is_fixed(cx: &Context, kind: &str, property: &str) -> bool {
+    let fixed = cx.platform.resource_types().get(kind);
     fixed.is_some_and(|kind| kind.is_replaced_by(property))
 }
 
@@ -163,7 +150,7 @@ pub async fn begin(
         Change::Update(found, properties) => (Kind::Update, Some(found), properties),
         Change::Delete(found) => (Kind::Delete, Some(found), Map::new()),
     };
-    let known = found.as_ref().zip(Schema::of(kind));
+    let known = found.as_ref().zip(schema(cx, kind));
     let identifier = known.map(|(found, schema)| schema.identifier(&found.properties));
     let request = Request {
         kind: kind.to_owned(),
@@ -184,8 +171,8 @@ pub async fn begin(
     let mut running = operation(cx, action, token);
     let mut plan = cx.plan();
     if let Some(found) = found {
-        let before = writable(kind, found.properties);
-        let of_type = Types::all().get(kind);
+        let before = writable(cx, kind, found.properties);
+        let of_type = cx.platform.resource_types().get(kind);
         let digests = of_type.map(|kind| kind.digests(&before, &BTreeMap::new()));
         let resource = Resource {
             kind: kind.to_owned(),
@@ -203,7 +190,7 @@ pub async fn begin(
         }
     }
     if action != Kind::Delete {
-        let after = writable(kind, properties);
+        let after = writable(cx, kind, properties);
         running.target = template(cx, (kind, noun), after, &unique).await?;
     }
     crate::steps::running(&running, Phase::Bring).clone_into(&mut stack.status);
@@ -247,9 +234,15 @@ pub(crate) fn digest(text: &str) -> String {
     .join("-")
 }
 
+/// Returns the schema of a type.
+pub(crate) fn schema(cx: &Context, kind: &str) -> Option<&'static Schema> {
+    let kind = cx.platform.resource_types().get(kind);
+    kind.map(|kind| &kind.schema)
+}
+
 /// Returns the properties that a template may have.
-fn writable(kind: &str, mut properties: Map<String, Value>) -> Map<String, Value> {
-    if let Some(schema) = Schema::of(kind) {
+fn writable(cx: &Context, kind: &str, mut properties: Map<String, Value>) -> Map<String, Value> {
+    if let Some(schema) = schema(cx, kind) {
         properties.retain(|name, _| !Schema::lists(&schema.read_only, name));
     }
     properties
@@ -282,7 +275,7 @@ pub(crate) fn identifier(run: &Run<'_>) -> String {
         .values()
         .next()
         .and_then(|one| one.physical.as_ref());
-    let Some((made, schema)) = made.zip(Schema::of(&request.kind)) else {
+    let Some((made, schema)) = made.zip(schema(run.cx, &request.kind)) else {
         return request.identifier.clone();
     };
     let declared = run.template.resources().next();

@@ -37,6 +37,7 @@ fn platform() -> (Context, Requests) {
             Ok(Answer::default())
         })
     });
+    let lambda = lambda.providing(&hearth_storage_resources::PROVIDER);
     let services = vec![crate::service(), hearth_ssm::service(), lambda];
     let requests = Requests::default();
     let seen = Arc::clone(&requests);
@@ -76,7 +77,8 @@ fn a_setting_that_the_server_lacks_is_named_and_leaves_no_bucket() {
     block_on(async {
         let exists = Arc::new(Mutex::new(false));
         let state = Arc::clone(&exists);
-        let memory = Memory::serving(1_000_000, vec![crate::service()], move |_, request| {
+        let service = crate::service().providing(&hearth_storage_resources::PROVIDER);
+        let memory = Memory::serving(1_000_000, vec![service], move |_, request| {
             let mut exists = state.lock().unwrap();
             let status = match (request.method().as_str(), request.uri().query()) {
                 (_, Some("cors")) => 501,

@@ -13,14 +13,14 @@ use futures::stream::FuturesUnordered;
 use hearth_kit::{Context, Error, Failure, New};
 use serde_json::{Map, Value};
 
-use crate::documents::{Operation, Physical, Resource, Stack};
+use crate::documents::{Kind, Operation, Physical, Resource, Stack};
 use crate::functions::Unresolved;
 use crate::record::cut;
 use crate::scope::Scope;
 use crate::steps::{Phase, Wanted, ready, running, wanted};
 use crate::template::Template;
-use crate::types::{Doing, Job, StackFacts, Type, Types, tags};
-use crate::{import, ownership};
+use crate::{dynamic, import, nested, ownership};
+use hearth_kit::cloudformation::{Job, ResourceFuture, ResourceType, StackFacts, reconcile_tags};
 
 /// The most changes at the same time.
 pub(crate) const CONCURRENT_MAX: usize = 24;
@@ -53,8 +53,8 @@ pub(crate) type Step<'a> =
 pub(crate) struct Change {
     pub(crate) name: String,
     /// Whether another gateway has begun the change.
-    is_interrupted: bool,
-    pub(crate) kind: &'static Type,
+    pub(crate) is_interrupted: bool,
+    pub(crate) kind: &'static ResourceType,
     declared_kind: String,
     pub(crate) resource: Resource,
     pub(crate) wanted: Wanted,
@@ -183,7 +183,7 @@ impl Run<'_> {
         let Some(declared) = self.template.resource(name) else {
             return Ok(None);
         };
-        let kind = Types::all().get(declared.kind);
+        let kind = self.cx.platform.resource_types().get(declared.kind);
         let kind = kind.ok_or_else(|| {
             crate::functions::wrong(format!("Hearth does not have the type {}", declared.kind))
         })?;
@@ -192,7 +192,8 @@ impl Run<'_> {
         let properties = crate::template::resolve_properties(declared.properties(), &scope)?;
         let digests = kind.digests(&properties, &self.facts.tags);
         let mut resource = self.resources().get(name).cloned().unwrap_or_default();
-        let wanted = wanted(Some(&resource), kind, &digests);
+        let wanted =
+            self.with_external_changes(wanted(Some(&resource), kind, &digests), kind, &properties);
         let depends_on: Vec<String> = declared.depends_on().into_iter().collect();
         let rules = (
             depends_on,
@@ -224,6 +225,39 @@ impl Run<'_> {
             properties,
             digests,
         }))
+    }
+
+    /// Adds the changes that digests cannot show: of the objects at the URLs of nested stacks, and of
+    /// the values of dynamic references.
+    fn with_external_changes(
+        &self,
+        wanted: Wanted,
+        kind: &ResourceType,
+        properties: &Map<String, Value>,
+    ) -> Wanted {
+        let settings = &self.stack.settings;
+        let is_cleanup = settings.parent.is_some() && !settings.is_cleanup_deferred;
+        let is_update = self.operation.kind == Kind::Update && !self.operation.is_import();
+        match wanted {
+            Wanted::Nothing if kind.name == nested::TYPE && is_update && !is_cleanup => {
+                Wanted::Update(BTreeSet::new())
+            }
+            Wanted::Update(mut changed) => {
+                let is_dynamic = |(name, value): &(&String, &Value)| {
+                    !kind.is_replaced_by(name)
+                        && !kind.is_immutable(name)
+                        && dynamic::has_reference(value)
+                };
+                changed.extend(
+                    properties
+                        .iter()
+                        .filter(is_dynamic)
+                        .map(|(name, _)| name.clone()),
+                );
+                Wanted::Update(changed)
+            }
+            other => other,
+        }
     }
 
     /// Carries out a change. Returns the name, whether the steps could be stored, and the reason of a
@@ -361,7 +395,7 @@ impl Run<'_> {
     pub(crate) async fn attempt<'j, T>(
         &self,
         job: &'j Job<'j>,
-        act: for<'a> fn(&'a Job<'a>) -> Doing<'a, T>,
+        act: for<'a> fn(&'a Job<'a>) -> ResourceFuture<'a, T>,
     ) -> Result<T, Failure> {
         let mut pause = FIRST_PAUSE;
         for _ in 1..ATTEMPTS {
@@ -405,16 +439,16 @@ pub(crate) fn reason(error: Unresolved) -> String {
 }
 
 /// Creates or updates the resource of a job, with its tags.
-fn reconcile<'a>(job: &'a Job<'a>) -> Doing<'a, Physical> {
+fn reconcile<'a>(job: &'a Job<'a>) -> ResourceFuture<'a, Physical> {
     Box::pin(async move {
-        let kind = Types::all().get(job.kind);
+        let kind = job.cx.platform.resource_types().get(job.kind);
         let kind = kind.ok_or_else(|| Failure::new("TypeNotFound", job.kind, 400))?;
         let physical = match job.before {
-            Some(_) => (kind.update)(job).await?,
-            None => (kind.create)(job).await?,
+            Some(_) => (kind.handlers.update)(job).await?,
+            None => (kind.handlers.create)(job).await?,
         };
         job.note(&physical);
-        tags::reconcile(job, &physical).await?;
+        reconcile_tags(job, &physical).await?;
         Ok(physical)
     })
 }

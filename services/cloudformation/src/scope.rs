@@ -156,9 +156,11 @@ impl Known for Scope<'_> {
     }
 
     fn import(&self, name: &str) -> Result<Value, Unresolved> {
-        let found = self.exports.get(name);
+        let found = self.exports.get(name).map(String::as_str);
+        // The export may exist by the time of the change.
+        let found = found.or_else(|| self.is_preview.then_some(crate::preview::UNKNOWN));
         let found = found.ok_or_else(|| wrong(format!("No export named {name} found.")))?;
-        Ok(found.as_str().into())
+        Ok(found.into())
     }
 
     fn mappings(&self) -> &Map<String, Value> {

@@ -2,7 +2,13 @@
 //! which tenants cannot reach. Each tenant's templates are translated in sandboxes of their own. The
 //! Python runtime of Hearth has the translator in a directory of its own.
 
+use std::io::{Cursor, Write as _};
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use std::time::Duration;
+use zip::ZipWriter;
+use zip::write::SimpleFileOptions;
 
 use hearth_core::iam::aws_policies;
 use hearth_core::ids::AccountId;
@@ -114,7 +120,8 @@ async fn install(cx: &Context, name: &str) -> Result<(), Failure> {
         Err(failure) if failure.is_taken() => {}
         created => created.map(drop)?,
     }
-    let archive = crate::types::inline_archive(CODE)?;
+    let archive =
+        archive().map_err(|error| Failure::new("InternalFailure", error.to_string(), 500))?;
     let function = CreateFunction {
         function_name: name,
         description: "Translates templates of the Serverless Application Model for CloudFormation",
@@ -139,4 +146,15 @@ async fn install(cx: &Context, name: &str) -> Result<(), Failure> {
         cx.platform.wait(LOOK_EVERY).await;
     }
     Ok(())
+}
+
+/// Returns the code of the function as an archive in base64.
+fn archive() -> zip::result::ZipResult<String> {
+    let mut archive = ZipWriter::new(Cursor::new(Vec::new()));
+    archive.start_file(
+        "index.py",
+        SimpleFileOptions::default().unix_permissions(0o644),
+    )?;
+    archive.write_all(CODE.as_bytes())?;
+    Ok(STANDARD.encode(archive.finish()?.into_inner()))
 }

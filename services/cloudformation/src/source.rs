@@ -1,12 +1,10 @@
 //! The sources of templates: the request itself, or an object in S3.
 
-use bytes::Bytes;
-use hearth_kit::{Context, Error, Failure};
-use http::{Request, Uri};
-use serde_json::Value;
+use hearth_kit::{Context, Error};
+use http::Uri;
 
-use crate::functions::text;
-use crate::{invalid, xml};
+use crate::invalid;
+use hearth_kit::cloudformation::get_s3;
 
 /// "Template body size in a request: 51,200 bytes", "in an S3 object: 1 MB". AWS names the second
 /// one in its error.
@@ -34,7 +32,12 @@ pub(crate) async fn template(
         (None, Some(url)) => {
             let (bucket, key) =
                 place(url).ok_or_else(|| invalid("TemplateURL must be a supported URL."))?;
-            let read = read(cx, &bucket, &key).await;
+            if url.starts_with("s3://") {
+                return Err(invalid(format!(
+                    "S3 error: Domain name specified in {bucket} is not a valid S3 domain"
+                )));
+            }
+            let read = get_s3(cx, &format!("/{bucket}/{key}")).await;
             let read = read.map_err(|failure| invalid(format!("S3 error: {}", failure.message)))?;
             if read.len() > OBJECT_MAX_BYTES {
                 return Err(invalid(format!(
@@ -67,31 +70,6 @@ pub(crate) fn place(url: &str) -> Option<(String, String)> {
     is_whole.then(|| (bucket.to_owned(), key.to_owned()))
 }
 
-/// Reads an object. The key is escaped as in a URL.
-async fn read(cx: &Context, bucket: &str, key: &str) -> Result<String, Failure> {
-    let request = Request::get(format!("/{bucket}/{key}")).body(Bytes::new());
-    let request = request.map_err(|error| Failure::new("InvalidURI", error.to_string(), 400))?;
-    let response = cx.platform.send(cx, "s3", request).await?;
-    let (status, body) = (response.status(), response.into_body());
-    let body = String::from_utf8_lossy(&body).into_owned();
-    if status.is_success() {
-        return Ok(body);
-    }
-    let code = xml::element(&body, "Code").unwrap_or_else(|| status.to_string());
-    let message =
-        xml::element(&body, "Message").unwrap_or_else(|| format!("{bucket}/{key} cannot be read"));
-    Err(Failure::new(code, message, status.as_u16()))
-}
-
-/// Reads the object that a property with `Bucket` and `Key` names.
-///
-/// # Errors
-/// The object cannot be read.
-pub(crate) async fn object(cx: &Context, place: &Value) -> Result<String, Failure> {
-    let member = |name: &str| place.get(name).map(text).unwrap_or_default();
-    read(cx, &member("Bucket"), &member("Key")).await
-}
-
 /// Reads the object at a URL, for `AWS::Include`.
 ///
 /// # Errors
@@ -100,13 +78,14 @@ pub(crate) async fn at(cx: &Context, url: &str) -> Result<String, Error> {
     let wrong = |text: String| invalid(format!("Transform AWS::Include failed with: {text}"));
     let (bucket, key) = place(url)
         .ok_or_else(|| wrong("The location parameter is not a valid S3 uri.".to_owned()))?;
-    read(cx, &bucket, &key)
+    get_s3(cx, &format!("/{bucket}/{key}"))
         .await
         .map_err(|failure| wrong(failure.to_string()))
 }
 
 #[cfg(test)]
 mod tests {
+    use bytes::Bytes;
     use hearth_kit::{Memory, run};
     use http::Response;
 
@@ -118,7 +97,7 @@ mod tests {
         let object = Bytes::from(vec![b'a'; OBJECT_MAX_BYTES + 1]);
         let memory = Memory::serving(0, Vec::new(), move |_, _| Response::new(object.clone()));
         let cx = memory.context(&"123456789012".parse().unwrap());
-        let refused = run(template(&cx, None, Some("s3://b/t"))).unwrap_err();
+        let refused = run(template(&cx, None, Some("http://h/b/t"))).unwrap_err();
         let text = "Template may not exceed 1000000 bytes in size.";
         assert_eq!(refused.message(), text);
     }

@@ -45,9 +45,7 @@ pub(crate) async fn find(cx: &Context, name: &str) -> Result<Option<Stack>, Erro
 
 /// Returns a stack that exists.
 pub(crate) async fn live(cx: &Context, name: &str) -> Result<Stack, Error> {
-    let found = find(cx, name)
-        .await?
-        .filter(|stack| stack.times.deleted_ms.is_none());
+    let found = find(cx, name).await?.filter(|stack| !stack.is_deleted());
     found.ok_or_else(|| invalid(format!("Stack [{name}] does not exist")))
 }
 
@@ -167,7 +165,7 @@ pub(crate) async fn create(
             on_failure,
             origin: cx.asked.origin.clone(),
             parent: root,
-            is_cleanup_deferred: false,
+            ..Settings::default()
         },
         operation: Some(operation),
         ..Stack::default()
@@ -245,7 +243,16 @@ pub(crate) async fn update(
         needs_expand: true,
     };
     let prepared = prepare(cx, asked, Some(&stack)).await?;
+    // AWS updates a stack with a transform even without changes.
+    let has_transform = prepared.is_transformed() && stack.settings.parent.is_none();
+    // The object at the URL of a nested stack may have changed.
+    let has_nested = prepared
+        .template
+        .resources()
+        .any(|one| one.kind == crate::nested::TYPE);
     if preview::changes(cx, &stack, &prepared).await?.is_empty()
+        && !has_nested
+        && !has_transform
         && !preview::is_new(cx, &stack, &prepared).await?
     {
         return Err(invalid("No updates are to be performed."));
@@ -258,6 +265,12 @@ pub(crate) async fn update(
             stack.settings.role_arn.clone_from(&input.role_arn);
         }
         stack.settings.is_cleanup_deferred = cleanup == Cleanup::Deferred;
+        let previous = stack
+            .settings
+            .previous
+            .take()
+            .unwrap_or_else(|| stack.current.clone());
+        stack.settings.previous = (cleanup == Cleanup::Deferred).then_some(previous);
         if let Some(arns) = &input.notification_ar_ns {
             stack.settings.notification_arns.clone_from(arns);
         }
@@ -315,7 +328,11 @@ pub(crate) async fn begin(
         found.value.operation = Some(operation.clone());
         status.clone_into(&mut found.value.status);
         found.value.reason = None;
-        found.value.settings.is_cleanup_deferred = false;
+        // The rollback of a failed operation goes on with that operation's settings.
+        if !operation.is_rollback {
+            found.value.settings.is_cleanup_deferred = false;
+            found.value.settings.is_parent_rollback = false;
+        }
         found.value.settings.origin.clone_from(&cx.asked.origin);
         change(&mut found.value);
         plan.replace(&found)?;
@@ -331,12 +348,18 @@ pub(crate) async fn begin(
 }
 
 pub(crate) async fn delete_stack(cx: &Context, input: DeleteStackInput) -> Result<(), Error> {
+    delete(cx, input, |_| {}).await
+}
+
+/// Begins the deletion of a stack, whose settings `change` may adjust.
+pub(crate) async fn delete(
+    cx: &Context,
+    input: DeleteStackInput,
+    change: impl Fn(&mut Settings),
+) -> Result<(), Error> {
     let name = input.stack_name;
     // A stack that does not exist counts as deleted.
-    let Some(stack) = find(cx, &name)
-        .await?
-        .filter(|stack| stack.times.deleted_ms.is_none())
-    else {
+    let Some(stack) = find(cx, &name).await?.filter(|stack| !stack.is_deleted()) else {
         return Ok(());
     };
     check_role(cx, input.role_arn.as_ref())?;
@@ -364,7 +387,13 @@ pub(crate) async fn delete_stack(cx: &Context, input: DeleteStackInput) -> Resul
     }
     let mut operation = operation(cx, Kind::Delete, input.client_request_token);
     operation.skipped = input.retain_resources.unwrap_or_default();
+    if input.deletion_mode.as_deref() == Some("FORCE_DELETE_STACK") {
+        let resources = crate::work::resources(cx, &stack).await?.into_iter();
+        let failed = resources.filter(|(_, resource)| resource.status == "DELETE_FAILED");
+        operation.skipped.extend(failed.map(|(name, _)| name));
+    }
     begin(cx, &stack, operation, |stack| {
+        change(&mut stack.settings);
         if input.role_arn.is_some() {
             stack.settings.role_arn.clone_from(&input.role_arn);
         }

@@ -12,8 +12,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::documents::{Kind, Operation, Resource};
-use crate::types::Type;
-use crate::types::rules::Digests;
+use hearth_kit::cloudformation::Digests;
+use hearth_kit::cloudformation::ResourceType;
 
 /// The part of an operation that is running.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -148,7 +148,11 @@ pub(crate) enum Wanted {
 }
 
 /// Decides how a resource gets the properties with these digests.
-pub(crate) fn wanted(resource: Option<&Resource>, kind: &Type, digests: &Digests) -> Wanted {
+pub(crate) fn wanted(
+    resource: Option<&Resource>,
+    kind: &ResourceType,
+    digests: &Digests,
+) -> Wanted {
     let Some((resource, physical)) = resource.and_then(|one| Some((one, one.physical.as_ref()?)))
     else {
         return Wanted::Create;
@@ -226,7 +230,7 @@ mod tests {
 
     #[test]
     fn changed_properties_decide_about_update_and_replacement() {
-        let kind = crate::types::Types::all().get("AWS::SSM::Parameter");
+        let kind = crate::tests::resource_types().get("AWS::SSM::Parameter");
         let kind = kind.unwrap();
         let decide = |resource: &Resource, pairs: &[(&str, &str)]| {
             wanted(Some(resource), kind, &digests(pairs))

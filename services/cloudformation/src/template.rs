@@ -9,7 +9,7 @@ use serde_json::{Map, Value};
 use crate::documents::{Definition, Stack};
 use crate::functions::{Known, Unresolved, members, references, resolve, text, wrong};
 use crate::invalid;
-use crate::types::Types;
+use hearth_kit::cloudformation::ResourceTypes;
 
 /// "Resources: The maximum number of resources that you can declare in your template. 500".
 /// <https://docs.aws.amazon.com/AWSCloudFormation/latest/UserGuide/cloudformation-limits.html>
@@ -290,7 +290,11 @@ impl Template {
     ///
     /// # Errors
     /// AWS's text about the first kind of mistake, with all its places.
-    pub(crate) fn check(&self, types: &Types, exists: impl Fn(&str) -> bool) -> Result<(), Error> {
+    pub(crate) fn check(
+        &self,
+        types: &ResourceTypes,
+        exists: impl Fn(&str) -> bool,
+    ) -> Result<(), Error> {
         let members = self.tree.root.as_object();
         let unknown: Vec<&str> = members
             .into_iter()
@@ -304,6 +308,13 @@ impl Template {
                 unknown.join(", ")
             );
             return Err(invalid(text));
+        }
+        let mut parameters = self.section("Parameters").keys();
+        if let Some(name) = parameters.find(|name| !name.chars().all(|c| c.is_ascii_alphanumeric()))
+        {
+            return Err(invalid(format!(
+                "Template format error: Parameter name {name} is non alphanumeric."
+            )));
         }
         let resources = self.section("Resources");
         if resources.is_empty() {
@@ -342,7 +353,11 @@ impl Template {
 
     /// Checks that Hearth has the types of all resources that exist by their conditions. All that are
     /// missing are named at once, with their lines.
-    fn check_types(&self, types: &Types, exists: impl Fn(&str) -> bool) -> Result<(), Error> {
+    fn check_types(
+        &self,
+        types: &ResourceTypes,
+        exists: impl Fn(&str) -> bool,
+    ) -> Result<(), Error> {
         let mut missing: BTreeMap<&str, Vec<String>> = BTreeMap::new();
         for one in self.resources() {
             let is_plain = one.name.chars().all(|c| c.is_ascii_alphanumeric());
@@ -381,7 +396,7 @@ impl Template {
         )))
     }
 
-    fn check_references(&self, types: &Types) -> Result<(), Error> {
+    fn check_references(&self, types: &ResourceTypes) -> Result<(), Error> {
         let (resources, parameters) = (self.section("Resources"), self.section("Parameters"));
         let is_known = |name: &str| {
             name.starts_with("AWS::")
@@ -439,7 +454,7 @@ impl Template {
 
 fn check_attribute(
     resources: &Map<String, Value>,
-    types: &Types,
+    types: &ResourceTypes,
     name: &str,
     attribute: &str,
 ) -> Result<(), Error> {

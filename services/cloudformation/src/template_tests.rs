@@ -3,7 +3,8 @@
 use super::*;
 
 fn check(text: &str) -> String {
-    let checked = Template::read(text).and_then(|template| template.check(Types::all(), |_| true));
+    let checked = Template::read(text)
+        .and_then(|template| template.check(&crate::tests::resource_types(), |_| true));
     checked.map_or_else(|error| error.message().to_owned(), |()| "fine".to_owned())
 }
 

@@ -5,45 +5,39 @@ use std::collections::BTreeMap;
 use hearth_kit::{Context, Error};
 use serde_json::Value;
 
-use crate::documents::ChangeSet;
 use crate::functions::{boolean, text};
 use crate::model::{
     AccountLimit, DescribeAccountLimitsInput, DescribeAccountLimitsOutput, GetTemplateInput,
     GetTemplateOutput, GetTemplateSummaryInput, GetTemplateSummaryOutput, ParameterConstraints,
     ParameterDeclaration, ResourceIdentifierSummary, TemplateParameter, ValidateTemplateInput,
-    ValidateTemplateOutput, codes,
+    ValidateTemplateOutput,
 };
 use crate::stacks::find;
 use crate::template::Template;
-use crate::types::schema::Schema;
 use crate::{invalid, macros, source};
 
 pub(crate) async fn get_template(
     cx: &Context,
     input: GetTemplateInput,
 ) -> Result<GetTemplateOutput, Error> {
-    let name = input.stack_name;
-    let name = name.ok_or_else(|| invalid("StackName is a required parameter."))?;
-    let stack = find(cx, &name).await?;
-    let stack = stack.ok_or_else(|| invalid(format!("Stack with id {name} does not exist")))?;
-    let definition = match input.change_set_name {
-        Some(set) => {
-            let plain = set.split('/').nth(1).unwrap_or(&set);
-            let found = cx
-                .get::<ChangeSet>(&format!("{}/{plain}", stack.unique()))
-                .await?;
-            let missing = format!("ChangeSet [{set}] does not exist");
-            found
-                .ok_or_else(|| Error::new(codes::CHANGE_SET_NOT_FOUND, missing))?
-                .value
-                .target
+    let (stack, definition) = match (input.stack_name, input.change_set_name) {
+        (name, Some(set)) => {
+            let (stack, set) = crate::change_sets::named(cx, name.as_deref(), &set).await?;
+            (stack, set.value.target)
         }
-        None => match &stack.operation {
-            Some(operation) if stack.current.original == Default::default() => {
-                operation.target.clone()
-            }
-            _ => stack.current.clone(),
-        },
+        (Some(name), None) => {
+            let missing = || invalid(format!("Stack with id {name} does not exist"));
+            let stack = find(cx, &name).await?.ok_or_else(missing)?;
+            let definition = match &stack.operation {
+                Some(operation) if stack.current.original == Default::default() => {
+                    &operation.target
+                }
+                _ => &stack.current,
+            };
+            let definition = definition.clone();
+            (stack, definition)
+        }
+        (None, None) => return Err(invalid("StackName is a required parameter.")),
     };
     let is_processed = input.template_stage.as_deref() == Some("Processed");
     let text = if is_processed {
@@ -203,7 +197,8 @@ pub(crate) async fn get_template_summary(
     let identifiers = kinds.iter().map(|(kind, names)| ResourceIdentifierSummary {
         resource_type: Some((*kind).to_owned()),
         logical_resource_ids: Some(names.clone()),
-        resource_identifiers: Schema::of(kind).map(|schema| schema.identifier.clone()),
+        resource_identifiers: crate::requests::schema(cx, kind)
+            .map(|schema| schema.identifier.clone()),
     });
     let (capabilities, capabilities_reason) = capabilities(&template);
     let version = template.root().get("AWSTemplateFormatVersion");

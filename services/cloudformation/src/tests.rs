@@ -6,7 +6,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::executor::block_on;
 use futures::future::{Either, select};
-use hearth_kit::{Context, Memory};
+use hearth_kit::cloudformation::ResourceTypes;
+use hearth_kit::{Context, Memory, Service};
 use http::Response;
 use serde_json::{Map, Value, json};
 
@@ -21,6 +22,18 @@ pub(crate) fn platform() -> (Arc<Memory>, Context) {
     let memory = Memory::serving(1_000_000, services, |_, _| Response::new(Bytes::new()));
     let cx = memory.context(&"123456789012".parse().unwrap());
     (memory, cx)
+}
+
+/// Returns the types that the tests of pure rules use.
+pub(crate) fn resource_types() -> ResourceTypes {
+    let services = [
+        crate::service(),
+        hearth_ssm::service(),
+        hearth_apigatewayv2::service(),
+        hearth_sqs::service(),
+    ];
+    let providers = services.iter().filter_map(Service::provider);
+    ResourceTypes::new(providers.chain([&hearth_storage_resources::PROVIDER]))
 }
 
 pub(crate) async fn call(cx: &Context, operation: &str, input: Value) -> Map<String, Value> {

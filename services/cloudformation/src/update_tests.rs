@@ -79,7 +79,7 @@ const INVALID: &str = r#"[
     ["/Resources/P", "DeletePolicy", "Retain", "Invalid template resource property"],
     ["/Resources/P", "Condition", {"Ref": "A"}, "must be a string"],
     ["/Resources/P", "DependsOn", {"Ref": "A"}, "DependsOn must be"],
-    ["/Resources/P", "Type", "AWS::SQS::Queue", "Update of resource type is not permitted"],
+    ["/Resources/P", "Type", "AWS::ApiGatewayV2::Api", "Update of resource type is not permitted"],
     ["/Conditions", "C", {"Ref": "A"}, "can only be boolean operations"],
     ["/Conditions", "C", {"Fn::Not": "x"}, "requires a list"],
     ["/Parameters/A", "Type", "Text", "Unrecognized parameter type"],

@@ -21,8 +21,8 @@ use crate::run::{Failures, Run, new};
 use crate::steps::{End, Phase, ended};
 use crate::template::Template;
 use crate::text::Text;
-use crate::types::StackFacts;
-use crate::{events, exports, invalid, notices, requests};
+use crate::{change_sets, events, exports, invalid, notices, requests};
+use hearth_kit::cloudformation::StackFacts;
 
 /// The pause between two looks at all stacks.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
@@ -172,7 +172,7 @@ async fn steps(owner: &Context, name: &str, me: &str) -> Result<(), Error> {
                 },
                 notification_arns: stack.settings.notification_arns.clone(),
                 operation_id: operation.id.clone(),
-                is_rollback: operation.is_rollback,
+                is_rollback: operation.is_rollback || stack.settings.is_parent_rollback,
                 lock: Default::default(),
             },
             resources: Mutex::new(resources(owner, stack).await?),
@@ -266,7 +266,10 @@ fn identity(owner: &Context, stack: &Stack) -> Context {
     cx
 }
 
-async fn resources(cx: &Context, stack: &Stack) -> Result<BTreeMap<String, Resource>, Error> {
+pub(crate) async fn resources(
+    cx: &Context,
+    stack: &Stack,
+) -> Result<BTreeMap<String, Resource>, Error> {
     let mut resources = BTreeMap::new();
     let prefix = format!("{}/", stack.unique());
     cx.each(&prefix, |found: Found<Resource>| {
@@ -448,13 +451,15 @@ async fn finish(
         };
         return events::bury(owner, &stack.name, event, end).await;
     }
-    change(owner, run, status, reason, settle).await?;
-    let kept = [&stack.current, &operation.target];
-    let kept: Vec<&Text> = kept
-        .iter()
-        .flat_map(|one| [&one.original, &one.processed])
-        .collect();
-    Text::forget(owner, stack.unique(), &kept).await
+    // While the stack is busy: as soon as it is idle, the next update may store its template.
+    let planned = change_sets::make_obsolete(owner, stack).await?;
+    let kept = [&stack.current, &operation.target]
+        .into_iter()
+        .chain(&stack.settings.previous);
+    let kept = kept.flat_map(|one| [&one.original, &one.processed]);
+    let kept: Vec<&Text> = kept.chain(&planned).collect();
+    Text::forget(owner, stack.unique(), &kept).await?;
+    change(owner, run, status, reason, settle).await
 }
 
 /// Refuses a change of a stack with a running operation.

@@ -10,6 +10,7 @@
 mod alarms;
 mod calculate;
 mod changes;
+mod cloudformation;
 mod composites;
 mod dashboards;
 mod data;
@@ -52,6 +53,7 @@ static MODEL: LazyLock<Model> = LazyLock::new(|| Model::read(include_str!("../mo
 /// `Counters`, and `LogReaders` if it has workers.
 pub fn service() -> Service {
     Service::new(&MODEL, resources)
+        .providing(&cloudformation::PROVIDER)
         .tagging_on_create(
             "TagResource",
             &["PutCompositeAlarm", "PutDashboard", "PutMetricAlarm"],

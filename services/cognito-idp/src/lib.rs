@@ -13,6 +13,7 @@ mod admin;
 mod apps;
 mod attributes;
 mod clients;
+mod cloudformation;
 mod custom;
 mod documents;
 mod envelope;
@@ -58,6 +59,7 @@ static MODEL: LazyLock<Model> = LazyLock::new(|| {
 /// Returns the service with its operations and their handlers.
 pub fn service() -> Service {
     let service = Service::new(&MODEL, resources)
+        .providing(&cloudformation::PROVIDER)
         .authorizing(authorize)
         .tagged(|cx, arn| Box::pin(cx.tags::<documents::Pool>(arn.typed().1)))
         .validating(servers::check)

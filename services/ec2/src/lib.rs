@@ -3,6 +3,7 @@
 //! This file is the table of operations. `networks` shows the operator's networks, `groups` has the
 //! security groups, `rules` their rules, and `select` the filters and pages of all lists.
 
+mod cloudformation;
 mod errors;
 mod groups;
 pub mod model;
@@ -30,6 +31,7 @@ static MODEL: LazyLock<Model> = LazyLock::new(|| {
 /// Returns the service with its operations and their handlers.
 pub fn service() -> Service {
     Service::new(&MODEL, resources)
+        .providing(&cloudformation::PROVIDER)
         .tagged(|cx, arn| match arn.typed() {
             ("vpc", id) => Box::pin(cx.tags::<Vpc>(id)),
             ("subnet", id) => Box::pin(cx.tags::<Subnet>(id)),

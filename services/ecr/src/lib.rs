@@ -3,6 +3,7 @@
 //! This file is the table of operations. `repositories` has the repositories, `policies` the
 //! documents and tags that they have, and `images` asks the registry.
 
+mod cloudformation;
 mod images;
 pub mod model;
 mod policies;
@@ -24,6 +25,7 @@ static MODEL: LazyLock<Model> = LazyLock::new(|| Model::read(include_str!("../mo
 /// Returns the service with its operations and their handlers.
 pub fn service() -> Service {
     Service::new(&MODEL, resources)
+        .providing(&cloudformation::PROVIDER)
         .tagging_on_create("TagResource", &["CreateRepository"])
         .authorizing(policies::authorize)
         .tagged(|cx, arn| Box::pin(cx.tags::<repositories::Kept>(arn.typed().1)))

@@ -15,6 +15,7 @@ mod access;
 mod archives;
 mod buses;
 mod checks;
+mod cloudformation;
 mod connections;
 mod deliver;
 mod destinations;
@@ -61,6 +62,7 @@ const PAGE: usize = 100;
 /// Returns the service with its operations and their handlers.
 pub fn service() -> Service {
     let service = Service::new(&MODEL, |_, _, _| Vec::new())
+        .providing(&cloudformation::PROVIDER)
         .tagging_on_create("TagResource", &["CreateEventBus", "PutRule"])
         .on(buses::create_event_bus)
         .on(buses::update_event_bus)

@@ -7,6 +7,7 @@
 //! - `deliver` makes objects of them. `transform` lets a function change them first, and `names`
 //!   has the rules for the names of objects.
 
+mod cloudformation;
 mod deliver;
 mod documents;
 pub mod model;
@@ -34,6 +35,7 @@ const PRINCIPAL: &str = "firehose.amazonaws.com";
 /// Returns the service with its operations and their handlers.
 pub fn service() -> Service {
     Service::new(&MODEL, resources)
+        .providing(&cloudformation::PROVIDER)
         .tagging_on_create("TagDeliveryStream", &["CreateDeliveryStream"])
         .tagged(|cx, arn| Box::pin(cx.tags::<documents::Stream>(arn.typed().1)))
         .on_each(&["CreateDeliveryStream"], |cx, _, members| {

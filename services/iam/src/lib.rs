@@ -8,6 +8,7 @@
 
 mod absent;
 mod change;
+mod cloudformation;
 mod entities;
 mod errors;
 mod groups;
@@ -67,6 +68,7 @@ pub struct Vaults {
 /// [`Vaults`] and [`Directory`].
 pub fn service() -> Service {
     let service = Service::new(&MODEL, |_, _, _| Vec::new())
+        .providing(&cloudformation::PROVIDER)
         .authorizing(resource::authorize)
         .with_keys(resource::KEYS)
         .tagged(resource::tags)

@@ -20,6 +20,7 @@
 //! - [`Context::count`]: values for the metrics of CloudWatch.
 //! - [`Front`]: addresses that a service serves itself, such as those of APIs.
 //! - [`Accept`], [`Socket`]: WebSockets at such addresses. [`Streamed`]: streamed answers.
+//! - [`cloudformation`]: the resource types of a service.
 //! - [`Memory`]: a platform in memory, on which a service is tested without a cluster.
 //!
 //! A service never reads a clock, draws a random number or opens a connection by itself.
@@ -27,6 +28,7 @@
 pub mod authority;
 mod authorization;
 mod caller;
+pub mod cloudformation;
 mod conditions;
 mod context;
 mod counters;

@@ -21,6 +21,7 @@ use http::request::Parts as Head;
 use http::{Request, Response};
 use serde_json::{Map, Value};
 
+use crate::cloudformation::ResourceTypes;
 use crate::deliveries;
 use crate::memory_log::Log;
 use crate::messages::Messages;
@@ -43,6 +44,7 @@ pub struct Memory {
     mirror: Mirror,
     parts: Parts,
     services: Vec<Service>,
+    resource_types: ResourceTypes,
     outside: Option<Outside>,
     /// Whether other work of the same test gets a turn before each transaction.
     gives_way: AtomicBool,
@@ -95,6 +97,7 @@ impl Memory {
                 .fold(Parts::default().with(counters), |parts, one| {
                     one.with_parts(parts)
                 }),
+            resource_types: ResourceTypes::new(services.iter().filter_map(Service::provider)),
             services,
             outside: Some(Box::new(outside)),
             ..Self::default()
@@ -303,6 +306,10 @@ impl Platform for Memory {
         let named = self.services.iter().filter(|one| one.model.name == service);
         let mut all = called.chain(named);
         all.find_map(|one| one.model.operation(operation))
+    }
+
+    fn resource_types(&self) -> &ResourceTypes {
+        &self.resource_types
     }
 
     /// Every identity may do everything.

@@ -15,6 +15,7 @@ use serde_json::{Map, Value};
 
 use hearth_aws_protocol::model::Operation;
 
+use crate::cloudformation::ResourceTypes;
 use crate::messages::Messages;
 use crate::{Caller, Context, Error, Failure, Mirror, Parts, Permissions, Signer, Tags};
 
@@ -78,6 +79,9 @@ pub trait Platform: Debug + Send + Sync {
 
     /// Returns an operation of a service of this cluster, with the shapes of its members.
     fn operation(&self, service: &str, operation: &str) -> Option<&'static Operation>;
+
+    /// Returns the resource types of all services, including those at external servers.
+    fn resource_types(&self) -> &ResourceTypes;
 
     /// Returns a user or a session of a role, with its permissions. `None`: the account has neither.
     fn identity(&self, account: &AccountId, arn: &str) -> Option<(Caller, Permissions)>;

@@ -13,6 +13,7 @@ use hearth_aws_protocol::wire::{Answer, Members};
 use hearth_core::ids::AccountId;
 
 use crate::authorization::{AccessRules, Resources};
+use crate::cloudformation::Provider;
 use crate::deliveries::Deliver;
 use crate::{Context, Error, Front, Parts, Watched, WatchedKind};
 
@@ -72,6 +73,7 @@ struct OwnWays {
     work: Option<Work>,
     front: Option<Front>,
     deliver: Option<Deliver>,
+    provider: Option<&'static Provider>,
     /// The operations that end with their client.
     abandoned: &'static [&'static str],
 }
@@ -217,6 +219,18 @@ impl Service {
     /// Returns the function that makes the attempts of the service's deliveries.
     pub fn deliver(&self) -> Option<Deliver> {
         self.own.deliver
+    }
+
+    /// Sets the service's resource types for CloudFormation.
+    #[must_use]
+    pub fn providing(mut self, provider: &'static Provider) -> Self {
+        self.own.provider = Some(provider);
+        self
+    }
+
+    /// Returns the service's resource types.
+    pub fn provider(&self) -> Option<&'static Provider> {
+        self.own.provider
     }
 
     /// Names the operations that end as soon as their client leaves. The others run to their end.

@@ -9,6 +9,7 @@
 mod access;
 mod address;
 mod aliases;
+mod cloudformation;
 mod documents;
 mod encrypt;
 mod grants;
@@ -43,6 +44,7 @@ static MODEL: LazyLock<Model> = LazyLock::new(|| Model::read(include_str!("../mo
 /// Returns the service with its operations and their handlers.
 pub fn service() -> Service {
     Service::new(&MODEL, |_, _, _| Vec::new())
+        .providing(&cloudformation::PROVIDER)
         .tagging_on_create("TagResource", &["CreateKey"])
         .authorizing(access::authorize)
         .with_keys(access::KEYS)

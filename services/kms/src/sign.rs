@@ -27,7 +27,7 @@ fn signed(
     let kind = message_type.unwrap_or("RAW");
     match (key.kind(), kind) {
         (Kind::MlDsa(_), "RAW") => Ok(Signed::Whole(message.to_vec())),
-        (Kind::MlDsa(_), _) | (_, "EXTERNAL_MU") => Err(unsupported(format!(
+        (Kind::MlDsa(_), _) | (_, "EXTERNAL_MU" | "PRE_HASH") => Err(unsupported(format!(
             "MessageType {kind} is not supported for {algorithm}."
         ))),
         _ => {

@@ -187,7 +187,9 @@ async fn check(cx: &Context, object: ObjectName<'_>) -> Result<(), ApiError> {
 fn s3_error(code: &str, message: &str) -> ApiError {
     ApiError::new(
         codes::INVALID_PARAMETER_VALUE,
-        format!("Error occurred while GetObject. S3 Error Code: {code}. S3 Error Message: {message}"),
+        format!(
+            "Error occurred while GetObject. S3 Error Code: {code}. S3 Error Message: {message}"
+        ),
     )
 }
 

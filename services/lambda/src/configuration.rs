@@ -144,6 +144,12 @@ pub(super) fn of_create(input: CreateFunctionRequest) -> Result<FunctionConfig, 
     if let Some(architectures) = input.architectures {
         config.architectures = architectures;
     }
+    let mut logging = input.logging_config;
+    // The durable SDKs add the execution's ARN to log records, which needs the JSON format.
+    if input.durable_config.is_some() {
+        let format = &mut logging.get_or_insert_default().log_format;
+        format.get_or_insert_with(|| "JSON".to_owned());
+    }
     let mut kept = Kept::default();
     kept.put(VPC, input.vpc_config.map(together::network));
     kept.put_shared(
@@ -153,7 +159,7 @@ pub(super) fn of_create(input: CreateFunctionRequest) -> Result<FunctionConfig, 
         input.file_system_configs,
         input.image_config,
         input.snap_start,
-        input.logging_config,
+        logging,
     );
     kept.put(TENANCY_CONFIG, input.tenancy_config.map(|v| json!(v)));
     kept.put(DURABLE_CONFIG, input.durable_config.map(|v| json!(v)));

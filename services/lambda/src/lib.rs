@@ -11,6 +11,7 @@ mod account;
 mod aliases;
 mod attached;
 mod authority;
+mod cloudformation;
 mod code;
 mod code_source;
 mod concurrency;
@@ -90,6 +91,7 @@ static INVOKE: LazyLock<&'static AwsOperation> = LazyLock::new(|| {
 /// [`Lambda`].
 pub fn service() -> Service {
     let service = Service::new(&MODEL, |_, _, _| Vec::new())
+        .providing(&cloudformation::PROVIDER)
         .authorizing(authority::authorize)
         .with_keys(conditions::KEYS)
         .tagged(conditions::tags)

@@ -12,6 +12,7 @@
 //!   `insights` is its language.
 //! - `destinations` and `vended`: receivers of logs from other accounts and services.
 
+mod cloudformation;
 mod definitions;
 mod deliver;
 mod destinations;
@@ -61,6 +62,7 @@ static MODEL: LazyLock<Model> = LazyLock::new(|| {
 /// [`LogReaders`].
 pub fn service() -> Service {
     let service = Service::new(&MODEL, resources::resources)
+        .providing(&cloudformation::PROVIDER)
         .authorizing(resources::authorize)
         .tagged(resources::tags)
         .validating(validate)

@@ -10,6 +10,7 @@
 //! - `events` makes single events of a batch, `input` has the templates, and `target` calls
 //!   enrichments and targets.
 
+mod cloudformation;
 mod documents;
 mod events;
 mod input;
@@ -40,6 +41,7 @@ const PRINCIPAL: &str = "pipes.amazonaws.com";
 /// Returns the service with its operations and their handlers.
 pub fn service() -> Service {
     Service::new(&MODEL, resources)
+        .providing(&cloudformation::PROVIDER)
         .tagged(|cx, arn| Box::pin(cx.tags::<hearth_core::mapping::Pipe>(arn.typed().1)))
         .on(pipes::create_pipe)
         .on_each(&["UpdatePipe"], pipes::update_pipe)

@@ -6,6 +6,7 @@
 //! - `ticks` keeps the next time of each schedule in the message log and makes the calls.
 //! - `targets` makes the call of a target. `times` has the rules for times and time zones.
 
+mod cloudformation;
 mod documents;
 mod groups;
 pub mod model;
@@ -37,6 +38,7 @@ const DEFAULT_GROUP: &str = "default";
 /// Returns the service with its operations and their handlers.
 pub fn service() -> Service {
     Service::new(&MODEL, resources)
+        .providing(&cloudformation::PROVIDER)
         // A schedule has the tags of its group.
         .tagged(|cx, arn| {
             let group = arn.resource.split('/').nth(1).unwrap_or_default();

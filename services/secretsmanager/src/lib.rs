@@ -7,6 +7,7 @@
 //! - [`rotate_due`]: the work that is due by the clock.
 
 mod access;
+mod cloudformation;
 mod documents;
 mod errors;
 mod filters;
@@ -37,6 +38,7 @@ static MODEL: LazyLock<Model> = LazyLock::new(|| Model::read(include_str!("../mo
 /// Returns the service with its operations and their handlers.
 pub fn service() -> Service {
     Service::new(&MODEL, |_, _, _| Vec::new())
+        .providing(&cloudformation::PROVIDER)
         .tagging_on_create("TagResource", &["CreateSecret"])
         .authorizing(access::authorize)
         .with_keys(access::KEYS)

@@ -12,6 +12,7 @@
 
 mod arn;
 mod attributes;
+mod cloudformation;
 mod deliver;
 mod documents;
 mod endpoints;
@@ -49,6 +50,7 @@ const PRINCIPAL: &str = "sns.amazonaws.com";
 /// Returns the service with its operations and their handlers.
 pub fn service() -> Service {
     Service::new(&MODEL, |_, _, _| Vec::new())
+        .providing(&cloudformation::PROVIDER)
         .tagging_on_create("TagResource", &["CreateTopic"])
         .on(topics::create_topic)
         .on(topics::delete_topic)

@@ -14,6 +14,7 @@ mod access;
 mod address;
 mod attributes;
 mod batch;
+mod cloudformation;
 mod deletion;
 mod documents;
 mod envelope;
@@ -68,6 +69,7 @@ static FORMS: Flat = Flat {
 /// Returns the service with its operations and their handlers.
 pub fn service() -> Service {
     Service::new(&MODEL, |_, _, _| Vec::new())
+        .providing(&cloudformation::PROVIDER)
         .tagging_on_create("TagQueue", &["CreateQueue"])
         .authorizing(access::authorize)
         .tagged(|cx, arn| Box::pin(cx.tags::<documents::Queue>(arn.resource)))

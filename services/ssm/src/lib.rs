@@ -3,6 +3,7 @@
 //! This file is the table of operations. `documents` has the stored types, and a file for each
 //! topic has the handlers. The rules in `names`, `values` and `filters` are pure functions.
 
+mod cloudformation;
 mod delete;
 mod documents;
 mod filters;
@@ -30,6 +31,7 @@ static MODEL: LazyLock<Model> = LazyLock::new(|| Model::read(include_str!("../mo
 /// Returns the service with its operations and their handlers.
 pub fn service() -> Service {
     Service::new(&MODEL, resources::resources)
+        .providing(&cloudformation::PROVIDER)
         .tagging_on_create("AddTagsToResource", &["PutParameter"])
         .with_keys(&[
             ("ssm:overwrite", "Overwrite"),

@@ -23,6 +23,9 @@ use hearth_aws_protocol::model::source::Source;
 
 use self::source::Wanted;
 
+/// The file with the schemas of a service's resource types.
+const SCHEMAS: &str = "resource-schemas.json";
+
 /// Writes the files of all services, or compares the committed files with the new ones.
 pub(crate) fn write_all(package: Option<PathBuf>, check: bool) -> anyhow::Result<()> {
     let (root, package, version) = start(package)?;
@@ -38,9 +41,13 @@ pub(crate) fn write_all(package: Option<PathBuf>, check: bool) -> anyhow::Result
             files.iter().try_for_each(File::write)?;
         }
     }
-    let path = root.join("services/cloudformation/types.json");
-    let text = resource_types::text(&package, &path)?;
-    for file in [actions_file(&root, &package)?, File { path, text }] {
+    let mut others = vec![actions_file(&root, &package)?];
+    for folder in services_with(&root, SCHEMAS)? {
+        let path = folder.join(SCHEMAS);
+        let text = resource_types::text(&package, &path)?;
+        others.push(File { path, text });
+    }
+    for file in others {
         if !check {
             file.write()?;
         } else if !file.is_committed() {
@@ -101,11 +108,16 @@ fn start(package: Option<PathBuf>) -> anyhow::Result<(PathBuf, PathBuf, String)>
 
 /// Returns the folders of the services that have a model.
 fn services(root: &Path) -> anyhow::Result<Vec<PathBuf>> {
+    services_with(root, "model.json")
+}
+
+/// Returns the folders of the services that have a file.
+fn services_with(root: &Path, file: &str) -> anyhow::Result<Vec<PathBuf>> {
     let folders = fs::read_dir(root.join("services")).context("read services/")?;
     let mut found = Vec::new();
     for folder in folders {
         let path = folder?.path();
-        if path.join("model.json").exists() {
+        if path.join(file).exists() {
             found.push(path);
         }
     }

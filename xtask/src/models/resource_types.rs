@@ -1,4 +1,4 @@
-//! The schemas of CloudFormation's resource types: `services/cloudformation/types.json`.
+//! The schemas of CloudFormation's resource types: `services/*/resource-schemas.json`.
 //!
 //! The source is AWS's registry, in the copy of the Python package `cfn-lint`, which is installed
 //! beside botocore. The types are those of the committed file. To add one, add `"AWS::X::Y":{}`.

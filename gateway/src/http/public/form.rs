@@ -3,9 +3,9 @@
 //! becomes a multipart upload.
 
 use std::ops::RangeInclusive;
-use std::sync::{Arc, Mutex, PoisonError};
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
@@ -77,7 +77,10 @@ impl FormRequest<'_> {
         let field_memory = &Mutex::new(Some(unauthenticated));
         let allowance = &AtomicUsize::new(FIELDS_MAX_BYTES);
         let frames = frames(body, allowance, app.options.body_idle_timeout.0).map(|frame| {
-            let (frame, share) = (frame?, field_memory.lock().unwrap_or_else(PoisonError::into_inner));
+            let (frame, share) = (
+                frame?,
+                field_memory.lock().unwrap_or_else(PoisonError::into_inner),
+            );
             let is_charged = share.as_ref().is_none_or(|share| share.grow(frame.len()));
             is_charged.then_some(frame).ok_or_else(too_busy)
         });

@@ -58,7 +58,8 @@ impl AnonymousClient<'_> {
         let mut parameters = self.head.uri.query().unwrap_or_default().split('&');
         let decode = |text| percent_encoding::percent_decode_str(text).decode_utf8_lossy();
         if parameters.any(|one| decode(one).to_ascii_lowercase().starts_with("response-")) {
-            let text = "Request specific response headers cannot be used for anonymous GET requests.";
+            let text =
+                "Request specific response headers cannot be used for anonymous GET requests.";
             return Err(ApiError::new(ErrorCode::new("InvalidRequest", 400), text));
         }
         let mut facts = Facts::of_anybody(caller.source, (&cx.region, app.unix_ms()));

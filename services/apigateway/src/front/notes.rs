@@ -77,7 +77,7 @@ fn address(uri: &str) -> String {
 }
 
 /// Returns headers as the log has them, with the trace in front.
-pub(super) fn of_headers(headers: &HeaderMap) -> String {
+fn of_headers(headers: &HeaderMap) -> String {
     let (mut named, _) = event::headers(headers, &[]);
     let trace = named.remove_entry("X-Amzn-Trace-Id");
     listed(

@@ -58,19 +58,46 @@ impl Schemas {
             "definitions": self.definitions,
         });
         let schema = Schema::new(root).ok()?;
-        let patterns = schema.patterns().clone();
+        // The library rejects patterns that are valid only in Java, so it gets their numbers.
+        let (sources, patterns): (Vec<_>, Vec<_>) = schema.patterns().clone().into_iter().unzip();
+        let mut root = schema.root().clone();
+        number_patterns(&mut root, &sources);
         // API Gateway's models are in "JSON schema draft 4". The names in `patternProperties` are
         // matched by the library, in linear time.
         let options = jsonschema::options()
             .with_draft(Draft::Draft4)
             .with_pattern_options(PatternOptions::regex())
             .with_keyword("pattern", move |_, source, _| {
-                let regex = source.as_str().and_then(|source| patterns.get(source));
+                let regex = source
+                    .as_str()
+                    .and_then(|number| patterns.get(number.parse::<usize>().ok()?));
                 let regex = regex.ok_or_else(|| ValidationError::custom("invalid pattern"))?;
                 Ok(Box::new(PatternKeyword(Arc::clone(regex))))
             });
-        let validator = options.build(schema.root()).ok()?;
+        let validator = options.build(&root).ok()?;
         Some((schema, validator))
+    }
+}
+
+/// Replaces each pattern of a schema by its index in `sources`.
+fn number_patterns(schema: &mut Value, sources: &[String]) {
+    match schema {
+        Value::Array(items) => items
+            .iter_mut()
+            .for_each(|item| number_patterns(item, sources)),
+        Value::Object(members) => {
+            for (name, value) in members {
+                match sources
+                    .iter()
+                    .position(|source| name == "pattern" && value == source)
+                {
+                    Some(index) => *value = index.to_string().into(),
+                    None if name == "enum" && value.is_array() => {}
+                    None => number_patterns(value, sources),
+                }
+            }
+        }
+        _ => {}
     }
 }
 

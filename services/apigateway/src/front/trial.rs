@@ -15,7 +15,7 @@ use time::macros::format_description;
 
 use super::address::Address;
 use super::exchange::{Chosen, Exchange};
-use super::notes::{Notes, of_headers, of_map};
+use super::notes::{Notes, of_map};
 use super::program::Program;
 use super::routes::Route;
 use super::{event, integrate, validate};
@@ -27,6 +27,8 @@ use crate::stages::authorize_variables;
 
 /// The stage in the ARN of a trial request, as on AWS.
 const STAGE: &str = "test-invoke-stage";
+/// The spelling of the headers that API Gateway adds to a response.
+const RESPONSE_NAMES: [&str; 3] = ["Content-Length", "Content-Type", "x-amzn-ErrorType"];
 
 pub(crate) async fn test_invoke_method(
     cx: &Context,
@@ -94,7 +96,7 @@ pub(crate) async fn test_invoke_method(
 }
 
 fn output(response: &Response<Bytes>, log: String, latency_ms: u64) -> TestInvokeMethodResponse {
-    let (last, all) = event::headers(response.headers(), &[]);
+    let (last, all) = event::headers(response.headers(), &RESPONSE_NAMES);
     TestInvokeMethodResponse {
         status: Some(response.status().as_u16().into()),
         headers: serde_json::from_value(last.into()).ok(),
@@ -220,7 +222,7 @@ fn log(
     ];
     lines.extend(exchange.notes.iter().flat_map(Notes::take));
     if is_done {
-        let headers = of_headers(response.headers());
+        let headers = of_map(&event::headers(response.headers(), &RESPONSE_NAMES).0);
         lines.extend([
             format!(
                 "Method response body after transformations: {}",

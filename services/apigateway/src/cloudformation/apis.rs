@@ -1,0 +1,416 @@
+//! The types of REST APIs.
+
+use hearth_kit::Failure;
+use hearth_kit::cloudformation::{Job, Physical, Type, member, physical, text};
+use serde_json::{Map, Value, json};
+
+use super::patches;
+use super::stages::{create_deployment, delete_deployment, stage, update_deployment};
+
+pub(super) const SERVICE: &str = "apigateway";
+
+/// The properties of an API that are not its settings.
+const OF_IMPORTS: [&str; 6] = [
+    "Body",
+    "BodyS3Location",
+    "CloneFrom",
+    "FailOnWarnings",
+    "Mode",
+    "Parameters",
+];
+
+/// A type that is made by one operation, with the members that lead to it.
+#[derive(Clone, Copy, Debug)]
+struct Part {
+    /// The noun in the operations: `Resource`.
+    noun: &'static str,
+    /// The member of the answer that is the id.
+    answer: &'static str,
+    /// The member of later calls that is the id.
+    id: &'static str,
+    /// Whether the resource belongs to an API.
+    is_of_api: bool,
+}
+
+/// Makes a type of a part: name, noun, answer, id, whether it is of an API, attributes.
+macro_rules! part {
+    ($name:literal, $noun:literal, $answer:literal, $id:literal, $is_of_api:literal, $attributes:expr) => {{
+        const PART: Part = Part {
+            noun: $noun,
+            answer: $answer,
+            id: $id,
+            is_of_api: $is_of_api,
+        };
+        Type {
+            name: $name,
+            attributes: &$attributes,
+            create: |job| Box::pin(create(job, PART)),
+            update: |job| Box::pin(update(job, $noun)),
+            delete: |job| Box::pin(of_handle(job, concat!("Delete", $noun))),
+        }
+    }};
+}
+
+pub(super) const TYPES: &[Type] = &[
+    Type {
+        name: "AWS::ApiGateway::RestApi",
+        attributes: &["RootResourceId", "RestApiId"],
+        create: |job| Box::pin(rest_api(job)),
+        update: |job| Box::pin(rest_api(job)),
+        delete: |job| {
+            Box::pin(async move {
+                job.remove(SERVICE, "DeleteRestApi", json!({ "RestApiId": job.id() }))
+                    .await
+            })
+        },
+    },
+    Type {
+        name: "AWS::ApiGateway::Method",
+        attributes: &[],
+        create: |job| Box::pin(method(job)),
+        update: |job| Box::pin(method(job)),
+        delete: |job| Box::pin(async move { of_handle(job, "DeleteMethod").await }),
+    },
+    Type {
+        name: "AWS::ApiGateway::Stage",
+        attributes: &[],
+        create: |job| Box::pin(stage(job)),
+        update: |job| Box::pin(stage(job)),
+        delete: |job| Box::pin(async move { of_handle(job, "DeleteStage").await }),
+    },
+    Type {
+        name: "AWS::ApiGateway::GatewayResponse",
+        attributes: &["Id"],
+        create: |job| Box::pin(gateway_response(job)),
+        update: |job| Box::pin(gateway_response(job)),
+        delete: |job| Box::pin(async move { of_handle(job, "DeleteGatewayResponse").await }),
+    },
+    Type {
+        name: "AWS::ApiGateway::Account",
+        attributes: &["Id"],
+        create: |job| Box::pin(account(job)),
+        update: |job| Box::pin(account(job)),
+        delete: |_| Box::pin(async { Ok(()) }),
+    },
+    Type {
+        name: "AWS::ApiGateway::BasePathMapping",
+        attributes: &[],
+        create: |job| Box::pin(base_path(job)),
+        update: |job| Box::pin(update(job, "BasePathMapping")),
+        delete: |job| Box::pin(async move { of_handle(job, "DeleteBasePathMapping").await }),
+    },
+    part!(
+        "AWS::ApiGateway::Resource",
+        "Resource",
+        "id",
+        "ResourceId",
+        true,
+        ["ResourceId"]
+    ),
+    Type {
+        name: "AWS::ApiGateway::Deployment",
+        attributes: &["DeploymentId"],
+        create: |job| Box::pin(create_deployment(job)),
+        update: |job| Box::pin(update_deployment(job)),
+        delete: |job| Box::pin(delete_deployment(job)),
+    },
+    part!(
+        "AWS::ApiGateway::Authorizer",
+        "Authorizer",
+        "id",
+        "AuthorizerId",
+        true,
+        ["AuthorizerId"]
+    ),
+    part!(
+        "AWS::ApiGateway::Model",
+        "Model",
+        "name",
+        "ModelName",
+        true,
+        []
+    ),
+    part!(
+        "AWS::ApiGateway::RequestValidator",
+        "RequestValidator",
+        "id",
+        "RequestValidatorId",
+        true,
+        ["RequestValidatorId"]
+    ),
+    part!(
+        "AWS::ApiGateway::ApiKey",
+        "ApiKey",
+        "id",
+        "ApiKey",
+        false,
+        ["APIKeyId"]
+    ),
+    part!(
+        "AWS::ApiGateway::UsagePlan",
+        "UsagePlan",
+        "id",
+        "UsagePlanId",
+        false,
+        ["Id"]
+    ),
+    part!(
+        "AWS::ApiGateway::UsagePlanKey",
+        "UsagePlanKey",
+        "id",
+        "KeyId",
+        false,
+        ["Id"]
+    ),
+    part!(
+        "AWS::ApiGateway::DomainName",
+        "DomainName",
+        "domainName",
+        "DomainName",
+        false,
+        [
+            "DistributionDomainName",
+            "DistributionHostedZoneId",
+            "RegionalDomainName",
+            "RegionalHostedZoneId",
+            "DomainNameArn"
+        ]
+    ),
+];
+
+/// Makes a resource by one operation.
+async fn create(job: &Job<'_>, part: Part) -> Result<Physical, Failure> {
+    let mut input = job.properties.clone();
+    input.insert("Tags".to_owned(), job.tag_map());
+    if ["ApiKey", "Model", "RequestValidator", "UsagePlan"].contains(&part.noun) {
+        let name = if part.noun == "UsagePlan" {
+            "UsagePlanName"
+        } else {
+            "Name"
+        };
+        let name = job.name(name, 128);
+        // A model's name has letters and digits alone.
+        let name = if part.noun == "Model" {
+            name.replace('-', "")
+        } else {
+            name
+        };
+        input.insert("Name".to_owned(), name.into());
+    }
+    if part.noun == "UsagePlan" {
+        input.extend(
+            job.property("UsagePlanName")
+                .map(|name| ("Name".to_owned(), name.clone())),
+        );
+    }
+    let answer = job
+        .call(
+            SERVICE,
+            &format!("Create{}", part.noun),
+            Value::Object(input),
+        )
+        .await?;
+    let id = member(&answer, part.answer);
+    let mut handle = json!({ part.id: id });
+    if part.is_of_api {
+        handle["RestApiId"] = job.text("RestApiId").into();
+    }
+    if part.noun == "UsagePlanKey" {
+        handle["UsagePlanId"] = job.text("UsagePlanId").into();
+    }
+    let mut attributes = json!({ part.id: id, "Id": id, "APIKeyId": id });
+    for name in [
+        "DistributionDomainName",
+        "DistributionHostedZoneId",
+        "RegionalDomainName",
+        "RegionalHostedZoneId",
+        "DomainNameArn",
+    ] {
+        attributes[name] = member(&answer, name).into();
+    }
+    Ok(physical(id, attributes, handle))
+}
+
+/// Patches the changed properties of a part.
+async fn update(job: &Job<'_>, noun: &str) -> Result<Physical, Failure> {
+    let part = job.unchanged().await?;
+    let desired = patches::changed(job, &["StageKeys"]);
+    patches::apply(job, noun, part.handle.clone().into(), &desired).await?;
+    Ok(part)
+}
+
+/// Runs an operation that takes what the handle has.
+async fn of_handle(job: &Job<'_>, operation: &str) -> Result<(), Failure> {
+    let handle = job
+        .before
+        .map(|before| before.handle.clone())
+        .unwrap_or_default();
+    job.remove(SERVICE, operation, Value::Object(handle)).await
+}
+
+async fn rest_api(job: &Job<'_>) -> Result<Physical, Failure> {
+    let body = job.body().await?;
+    let title = || {
+        let body: Option<Value> = body
+            .as_ref()
+            .and_then(|body| hearth_core::json::from_str(body).ok());
+        let title = body?.get("info")?.get("title").map(text);
+        title.filter(|title| !title.is_empty())
+    };
+    let name = job.text("Name").or_else(title);
+    let name = name.unwrap_or_else(|| job.name("Name", 128));
+    let id = bare_api(job, &name).await?;
+    job.note(&physical(id.as_str(), Value::Null, Value::Null));
+    if let Some(body) = body {
+        let input = json!({
+            "RestApiId": id,
+            "Mode": job.text("Mode").unwrap_or_else(|| "overwrite".to_owned()),
+            "FailOnWarnings": job.property("FailOnWarnings"),
+            "Parameters": job.property("Parameters"),
+            "Body": body,
+        });
+        job.call(SERVICE, "PutRestApi", input).await?;
+        // The properties beside the document overrule it. Media types of both count.
+        let own = job
+            .properties
+            .iter()
+            .map(|(name, value)| (name.as_str(), value.clone()));
+        let is_setting = |name: &str| {
+            !OF_IMPORTS.contains(&name) && !["BinaryMediaTypes", "Tags"].contains(&name)
+        };
+        let own: Vec<_> = own
+            .filter(|(name, _)| is_setting(name) && job.given.contains_key(*name))
+            .collect();
+        patches::apply(job, "RestApi", json!({ "RestApiId": id }), &own).await?;
+    }
+    let input = json!({ "RestApiId": id, "Limit": 500 });
+    let resources = job.call(SERVICE, "GetResources", input).await?;
+    let items = resources.get("items").and_then(Value::as_array);
+    let root = items
+        .into_iter()
+        .flatten()
+        .find(|one| one.get("path").map(text).as_deref() == Some("/"));
+    let root = root.and_then(|one| one.get("id")).map(text);
+    Ok(physical(
+        id.as_str(),
+        json!({ "RootResourceId": root, "RestApiId": id }),
+        Value::Null,
+    ))
+}
+
+/// Makes or changes an API without its document, and returns the id.
+async fn bare_api(job: &Job<'_>, name: &str) -> Result<String, Failure> {
+    match job.before {
+        None => {
+            let mut input = job.properties.clone();
+            input.insert("Name".to_owned(), name.into());
+            input.insert(
+                "ApiKeySource".to_owned(),
+                job.text("ApiKeySourceType").into(),
+            );
+            // Templates may have escaped media types.
+            let media_types = job.items("BinaryMediaTypes").iter();
+            let media_types = media_types.map(|one| text(one).replace("~1", "/"));
+            if job.is_due("BinaryMediaTypes") {
+                input.insert("BinaryMediaTypes".to_owned(), media_types.collect());
+            }
+            let mut tags = job.tags();
+            tags.extend(job.own_tags());
+            input.insert("Tags".to_owned(), json!(tags));
+            for body in ["Body", "BodyS3Location", "Parameters"] {
+                input.remove(body);
+            }
+            let made = job
+                .call(SERVICE, "CreateRestApi", Value::Object(input))
+                .await?;
+            Ok(member(&made, "id"))
+        }
+        Some(before) => {
+            let mut desired = patches::changed(job, &OF_IMPORTS);
+            desired.retain(|(property, _)| *property != "Name");
+            desired.push(("Name", name.into()));
+            patches::apply(job, "RestApi", json!({ "RestApiId": before.id }), &desired).await?;
+            Ok(before.id.clone())
+        }
+    }
+}
+
+/// Makes a method with its integration and its responses.
+async fn method(job: &Job<'_>) -> Result<Physical, Failure> {
+    let place = json!({ "RestApiId": job.property("RestApiId"), "ResourceId": job.property("ResourceId"), "HttpMethod": job.property("HttpMethod") });
+    let with_place = |value: &Value| {
+        let mut input = value.clone();
+        if let (Value::Object(input), Some(place)) = (&mut input, place.as_object()) {
+            input.extend(place.clone());
+        }
+        input
+    };
+    if job.before.is_some() {
+        job.remove(SERVICE, "DeleteMethod", place.clone()).await?;
+    }
+    job.call(
+        SERVICE,
+        "PutMethod",
+        with_place(&Value::Object(job.properties.clone())),
+    )
+    .await?;
+    let id = job.label(100);
+    job.note_handle(&id, place.clone());
+    let list = |value: Option<&Value>| value.and_then(Value::as_array).cloned().unwrap_or_default();
+    for response in list(job.property("MethodResponses")) {
+        job.call(SERVICE, "PutMethodResponse", with_place(&response))
+            .await?;
+    }
+    if let Some(integration) = job.property("Integration") {
+        let mut input = with_place(integration);
+        // The operation has other names for two members.
+        input["IntegrationHttpMethod"] = integration
+            .get("IntegrationHttpMethod")
+            .cloned()
+            .unwrap_or_default();
+        job.call(SERVICE, "PutIntegration", input).await?;
+        for response in list(integration.get("IntegrationResponses")) {
+            job.call(SERVICE, "PutIntegrationResponse", with_place(&response))
+                .await?;
+        }
+    }
+    Ok(physical(id, Value::Null, place))
+}
+
+async fn gateway_response(job: &Job<'_>) -> Result<Physical, Failure> {
+    let input = Value::Object(job.properties.clone());
+    job.call(SERVICE, "PutGatewayResponse", input).await?;
+    let handle = json!({ "RestApiId": job.property("RestApiId"), "ResponseType": job.property("ResponseType") });
+    let id = job.label(100);
+    Ok(physical(id.as_str(), json!({ "Id": id }), handle))
+}
+
+async fn account(job: &Job<'_>) -> Result<Physical, Failure> {
+    let role = job.property("CloudWatchRoleArn").cloned();
+    let desired = Vec::from_iter(role.map(|role| ("CloudWatchRoleArn", role)));
+    patches::apply(job, "Account", json!({}), &desired).await?;
+    let id = job.label(100);
+    Ok(physical(id.as_str(), json!({ "Id": id }), Value::Null))
+}
+
+async fn base_path(job: &Job<'_>) -> Result<Physical, Failure> {
+    let answer = job
+        .call(
+            SERVICE,
+            "CreateBasePathMapping",
+            Value::Object(job.properties.clone()),
+        )
+        .await?;
+    let path = member(&answer, "basePath");
+    let mut handle = Map::from_iter([("BasePath".to_owned(), Value::from(path.as_str()))]);
+    handle.extend(
+        job.property("DomainName")
+            .map(|name| ("DomainName".to_owned(), name.clone())),
+    );
+    let domain = job.text("DomainName").unwrap_or_default();
+    Ok(physical(
+        format!("{domain}|{path}"),
+        Value::Null,
+        Value::Object(handle),
+    ))
+}

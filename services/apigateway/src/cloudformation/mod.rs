@@ -1,0 +1,165 @@
+//! The resource types for CloudFormation, and the calls that read their state.
+
+mod apis;
+mod patches;
+mod stages;
+
+use self::apis::SERVICE;
+use hearth_kit::Failure;
+use hearth_kit::cloudformation::{
+    Job, Physical, Provider, Reader, Reading, TagOperations, TagTarget, document, is_equivalent,
+    items, text,
+};
+use serde_json::{Value, json};
+
+/// Builds the reading of a type whose operations have its noun in their names.
+macro_rules! rest {
+    ($noun:literal) => {
+        Reading::new(
+            concat!("AWS::ApiGateway::", $noun),
+            "apigateway",
+            concat!("Get", $noun),
+            concat!("Get", $noun, "s"),
+        )
+    };
+}
+
+pub(crate) static PROVIDER: Provider = Provider::new(
+    &[apis::TYPES],
+    include_str!("../../resource-schemas.json"),
+    include_str!("../../resource-rules.json"),
+)
+.with_readings(READINGS)
+.with_readers(READERS)
+.with_tags(tags);
+
+const READINGS: &[Reading] = &[
+    rest!("ApiKey").named(&[("APIKeyId", "ApiKey")], &[("APIKeyId", "id")]),
+    rest!("Authorizer").named(&[], &[("AuthorizerId", "id")]),
+    rest!("BasePathMapping"),
+    rest!("Deployment").named(&[], &[("DeploymentId", "id")]),
+    rest!("DomainName"),
+    rest!("Model").named(&[("Name", "ModelName")], &[]),
+    rest!("RequestValidator").named(&[], &[("RequestValidatorId", "id")]),
+    rest!("Resource").named(&[], &[("ResourceId", "id")]),
+    rest!("RestApi").named(
+        &[],
+        &[("RestApiId", "id"), ("ApiKeySourceType", "apiKeySource")],
+    ),
+    rest!("Stage"),
+    rest!("UsagePlan").named(&[("Id", "UsagePlanId")], &[("UsagePlanName", "name")]),
+];
+
+const READERS: &[(&str, Reader)] = &[
+    ("AWS::ApiGateway::Account", |job| {
+        Box::pin(job.fetch(SERVICE, "GetAccount", json!({}), ""))
+    }),
+    ("AWS::ApiGateway::GatewayResponse", |job| {
+        Box::pin(job.fetch(SERVICE, "GetGatewayResponse", job.place(), ""))
+    }),
+    ("AWS::ApiGateway::Method", |job| Box::pin(read_method(job))),
+    ("AWS::ApiGateway::RestApi", |job| Box::pin(read_api(job))),
+    ("AWS::ApiGateway::Stage", |job| Box::pin(read_stage(job))),
+    ("AWS::ApiGateway::UsagePlanKey", |job| {
+        Box::pin(job.fetch(SERVICE, "GetUsagePlanKey", job.place(), ""))
+    }),
+];
+
+fn tags(job: &Job<'_>, physical: &Physical) -> Option<TagTarget> {
+    let parent = |name: &str| physical.handle.get(name).map(text).unwrap_or_default();
+    let folder = match job.kind.rsplit("::").next()? {
+        "ApiKey" => "apikeys".to_owned(),
+        "DomainName" => "domainnames".to_owned(),
+        "RestApi" => "restapis".to_owned(),
+        "Stage" => format!("restapis/{}/stages", parent("RestApiId")),
+        "UsagePlan" => "usageplans".to_owned(),
+        _ => return None,
+    };
+    let arn = format!(
+        "arn:aws:apigateway:{}::/{folder}/{}",
+        job.cx.region, physical.id
+    );
+    Some(TagOperations::listed_by("apigateway", "GetTags", "ResourceArn").of(&arn))
+}
+
+/// Returns the values of a map as a list.
+fn values(map: &Value) -> Value {
+    map.as_object()
+        .into_iter()
+        .flat_map(|members| members.values().cloned())
+        .collect()
+}
+
+async fn read_method(job: &Job<'_>) -> Result<Value, Failure> {
+    let mut method = job.fetch(SERVICE, "GetMethod", job.place(), "").await?;
+    method["MethodResponses"] = values(&method["methodResponses"]);
+    let mut integration = method["methodIntegration"].take();
+    if integration.is_object() {
+        integration["IntegrationHttpMethod"] = integration["httpMethod"].take();
+        integration["IntegrationResponses"] = values(&integration["integrationResponses"]);
+    }
+    method["Integration"] = integration;
+    Ok(method)
+}
+
+async fn read_stage(job: &Job<'_>) -> Result<Value, Failure> {
+    let place = json!({ "RestApiId": job.property("RestApiId"), "StageName": job.id() });
+    let stage = job.fetch(SERVICE, "GetStage", place, "").await?;
+    let setting = |(key, settings): (&String, &Value)| {
+        let (path, method) = key.rsplit_once('/').unwrap_or((key, "*"));
+        // Templates have several spellings of a path.
+        let plain = |path: &str| path.replace("~1", "/").trim_start_matches('/').to_owned();
+        let mut spellings = job
+            .items("MethodSettings")
+            .iter()
+            .map(|one| text(&one["ResourcePath"]));
+        let spelling = spellings.find(|one| plain(one) == plain(path));
+        let mut settings = settings.clone();
+        settings["ResourcePath"] = spelling.unwrap_or_else(|| format!("/{path}")).into();
+        settings["HttpMethod"] = method.into();
+        settings
+    };
+    let settings: Value = stage["methodSettings"]
+        .as_object()
+        .into_iter()
+        .flatten()
+        .map(setting)
+        .collect();
+    Ok(
+        json!({ "AccessLogSetting": stage["accessLogSettings"], "CanarySetting": stage["canarySettings"], "MethodSettings": settings }),
+    )
+}
+
+async fn read_api(job: &Job<'_>) -> Result<Value, Failure> {
+    let api = job
+        .fetch(SERVICE, "GetRestApi", json!({ "RestApiId": job.id() }), "")
+        .await?;
+    // The OpenAPI document may add others.
+    let has_document = ["Body", "BodyS3Location"]
+        .iter()
+        .any(|name| job.property(name).is_some());
+    let declared = job.items("BinaryMediaTypes");
+    let media_type = |actual: &Value| {
+        let spelling = declared
+            .iter()
+            .find(|one| text(one).replace("~1", "/") == text(actual));
+        spelling
+            .or_else(|| (!has_document).then_some(actual))
+            .cloned()
+    };
+    let mut found = json!({ "BinaryMediaTypes": items(&api["binaryMediaTypes"]).filter_map(media_type).collect::<Value>() });
+    if let Some(wanted) = job.property("Policy") {
+        // The service escapes the policy, and completes the short form of its resources.
+        let arn = job.cx.arn("execute-api", job.id()) + "/";
+        let short = |policy: &str| document(&policy.replace(&arn, "execute-api:/"));
+        let escaped = text(&api["policy"]);
+        let actual =
+            short(&hearth_core::json::from_str(&format!("\"{escaped}\"")).unwrap_or(escaped));
+        found["Policy"] = if is_equivalent(&short(&text(wanted)), &actual) {
+            wanted.clone()
+        } else {
+            actual
+        };
+    }
+    Ok(found)
+}

@@ -1,0 +1,322 @@
+//! CloudFormation's resource types of HTTP and WebSocket APIs.
+
+use hearth_kit::Failure;
+use hearth_kit::cloudformation::{
+    Job, Physical, Provider, Reader, Reading, Row, TagOperations, TagTarget, Type, is_equivalent,
+    items, member, physical, shaped, text,
+};
+use hearth_kit::row_type;
+use serde_json::{Map, Value, json};
+
+const SERVICE: &str = "apigatewayv2";
+
+/// Returns the row of a resource that belongs to an API.
+const fn of_api(noun: &'static str, id: &'static str) -> Row {
+    Row {
+        service: SERVICE,
+        noun,
+        id,
+        answer: id,
+        path: &["ApiId"],
+    }
+}
+
+const AUTHORIZER: Row = of_api("Authorizer", "AuthorizerId");
+const INTEGRATION: Row = of_api("Integration", "IntegrationId");
+const STAGE: Row = of_api("Stage", "StageName");
+
+/// Builds the type of a part of an API's definition: name, row, attributes.
+macro_rules! part {
+    ($name:literal, $row:expr, $attributes:expr) => {
+        Type {
+            update: |job| Box::pin(update_part(job, $row)),
+            ..row_type!($name, $row, $attributes)
+        }
+    };
+}
+
+pub(crate) static PROVIDER: Provider = Provider::new(
+    &[TYPES],
+    include_str!("../resource-schemas.json"),
+    include_str!("../resource-rules.json"),
+)
+.with_readings(READINGS)
+.with_readers(READERS)
+.with_tags(tags);
+
+const TYPES: &[Type] = &[
+    Type {
+        name: "AWS::ApiGatewayV2::Api",
+        attributes: &["ApiEndpoint", "ApiId", "ExecuteApiArn"],
+        create: |job| Box::pin(api(job)),
+        update: |job| Box::pin(api(job)),
+        delete: |job| {
+            Box::pin(async move {
+                job.remove(SERVICE, "DeleteApi", json!({ "ApiId": job.id() }))
+                    .await
+            })
+        },
+    },
+    Type {
+        name: "AWS::ApiGatewayV2::Stage",
+        attributes: &[],
+        create: |job| Box::pin(STAGE.create(job)),
+        update: |job| Box::pin(update_stage(job)),
+        delete: |job| Box::pin(STAGE.delete(job)),
+    },
+    part!(
+        "AWS::ApiGatewayV2::Route",
+        of_api("Route", "RouteId"),
+        ["RouteId"]
+    ),
+    Type {
+        create: |job| Box::pin(INTEGRATION.create_of(job, with_parameter_maps(&job.properties))),
+        ..part!(
+            "AWS::ApiGatewayV2::Integration",
+            INTEGRATION,
+            ["IntegrationId"]
+        )
+    },
+    row_type!(
+        "AWS::ApiGatewayV2::Deployment",
+        of_api("Deployment", "DeploymentId"),
+        ["DeploymentId"]
+    ),
+    Type {
+        create: |job| Box::pin(create_authorizer(job)),
+        ..part!(
+            "AWS::ApiGatewayV2::Authorizer",
+            AUTHORIZER,
+            ["AuthorizerId"]
+        )
+    },
+    part!(
+        "AWS::ApiGatewayV2::Model",
+        of_api("Model", "ModelId"),
+        ["ModelId"]
+    ),
+    part!(
+        "AWS::ApiGatewayV2::RouteResponse",
+        Row {
+            service: SERVICE,
+            noun: "RouteResponse",
+            id: "RouteResponseId",
+            answer: "RouteResponseId",
+            path: &["ApiId", "RouteId"]
+        },
+        ["RouteResponseId"]
+    ),
+    part!(
+        "AWS::ApiGatewayV2::IntegrationResponse",
+        Row {
+            service: SERVICE,
+            noun: "IntegrationResponse",
+            id: "IntegrationResponseId",
+            answer: "IntegrationResponseId",
+            path: &["ApiId", "IntegrationId"]
+        },
+        ["IntegrationResponseId"]
+    ),
+    row_type!(
+        "AWS::ApiGatewayV2::DomainName",
+        Row {
+            service: SERVICE,
+            noun: "DomainName",
+            id: "DomainName",
+            answer: "DomainName",
+            path: &[]
+        },
+        [
+            "RegionalDomainName",
+            "RegionalHostedZoneId",
+            "DomainNameArn"
+        ]
+    ),
+    row_type!(
+        "AWS::ApiGatewayV2::ApiMapping",
+        Row {
+            service: SERVICE,
+            noun: "ApiMapping",
+            id: "ApiMappingId",
+            answer: "ApiMappingId",
+            path: &["DomainName"]
+        },
+        ["ApiMappingId"]
+    ),
+];
+
+/// Makes or changes an API. One with an OpenAPI document is imported.
+async fn api(job: &Job<'_>) -> Result<Physical, Failure> {
+    let mut input = job.properties.clone();
+    input.insert("Tags".to_owned(), job.tag_map());
+    let body = job.body().await?;
+    let answer = match (body, job.before) {
+        (Some(body), before) => {
+            let mut import = json!({ "Body": body, "Basepath": job.property("BasePath"), "FailOnWarnings": job.property("FailOnWarnings") });
+            if before.is_some() {
+                import["ApiId"] = job.id().into();
+            }
+            let operation = if before.is_some() {
+                "ReimportApi"
+            } else {
+                "ImportApi"
+            };
+            let imported = job.call(SERVICE, operation, import).await?;
+            let id = member(&imported, "ApiId");
+            job.note(&physical(id.as_str(), Value::Null, Value::Null));
+            if before.is_none() && !job.tags().is_empty() {
+                let arn = format!("arn:aws:apigateway:{}::/apis/{id}", job.cx.region);
+                let input = json!({ "ResourceArn": arn, "Tags": job.tag_map() });
+                job.call(SERVICE, "TagResource", input).await?;
+            }
+            // The properties beside the document overrule it.
+            let own: Vec<&str> = [
+                "Name",
+                "Description",
+                "CorsConfiguration",
+                "DisableExecuteApiEndpoint",
+                "Version",
+            ]
+            .into_iter()
+            .filter(|name| job.property(name).is_some())
+            .collect();
+            if !own.is_empty() {
+                let mut change = json!({ "ApiId": member(&imported, "ApiId") });
+                own.into_iter()
+                    .for_each(|name| change[name] = job.properties[name].clone());
+                job.call(SERVICE, "UpdateApi", change).await?;
+            }
+            imported
+        }
+        (None, None) => job.call(SERVICE, "CreateApi", Value::Object(input)).await?,
+        (None, Some(_)) => {
+            input.insert("ApiId".to_owned(), job.id().into());
+            let response = job.update(SERVICE, "UpdateApi", input).await?;
+            if job.is_removed("CorsConfiguration") {
+                let api = json!({ "ApiId": job.id() });
+                job.remove(SERVICE, "DeleteCorsConfiguration", api).await?;
+            }
+            response
+        }
+    };
+    let id = member(&answer, "ApiId");
+    let attributes = json!({
+        "ApiEndpoint": member(&answer, "ApiEndpoint"),
+        "ApiId": id,
+        "ExecuteApiArn": job.cx.arn("execute-api", &id),
+    });
+    Ok(physical(id, attributes, Value::Null))
+}
+
+/// Updates a part of an API's definition. The service resets the members that are null.
+async fn update_part(job: &Job<'_>, row: Row) -> Result<Physical, Failure> {
+    let operation = format!("Update{}", row.noun);
+    let mut input = with_parameter_maps(&job.properties);
+    input.insert(row.id.to_owned(), job.id().into());
+    let mut input = shaped(job.cx, SERVICE, &operation, input.into());
+    for name in job.changed.iter().filter(|name| job.is_removed(name)) {
+        input[name] = Value::Null;
+    }
+    job.cx.call(SERVICE, &operation, input).await?;
+    job.unchanged().await
+}
+
+async fn update_stage(job: &Job<'_>) -> Result<Physical, Failure> {
+    let stage = STAGE.update(job).await?;
+    if job.is_removed("AccessLogSettings") {
+        job.remove(
+            SERVICE,
+            "DeleteAccessLogSettings",
+            stage.handle.clone().into(),
+        )
+        .await?;
+    }
+    Ok(stage)
+}
+
+/// Creates an authorizer. A template may leave the identity sources out, and the operation may not.
+async fn create_authorizer(job: &Job<'_>) -> Result<Physical, Failure> {
+    let mut input = job.properties.clone();
+    input.entry("IdentitySource").or_insert_with(|| json!([]));
+    AUTHORIZER.create_of(job, input).await
+}
+
+/// Builds the reading of a type whose operations have its noun in their names.
+macro_rules! http {
+    ($noun:literal) => {
+        Reading::new(
+            concat!("AWS::ApiGatewayV2::", $noun),
+            "apigatewayv2",
+            concat!("Get", $noun),
+            concat!("Get", $noun, "s"),
+        )
+    };
+}
+
+const READINGS: &[Reading] = &[
+    http!("Api"),
+    http!("ApiMapping"),
+    http!("Authorizer"),
+    http!("Deployment"),
+    http!("DomainName"),
+    http!("Integration"),
+    http!("IntegrationResponse"),
+    http!("Model"),
+    http!("Route"),
+    http!("RouteResponse"),
+    http!("Stage"),
+];
+
+const READERS: &[(&str, Reader)] = &[("AWS::ApiGatewayV2::Integration", |job| {
+    Box::pin(read_integration(job))
+})];
+
+fn tags(job: &Job<'_>, physical: &Physical) -> Option<TagTarget> {
+    let parent = |name: &str| physical.handle.get(name).map(text).unwrap_or_default();
+    let folder = match job.kind.rsplit("::").next()? {
+        "Api" => "apis".to_owned(),
+        "DomainName" => "domainnames".to_owned(),
+        "Stage" => format!("apis/{}/stages", parent("ApiId")),
+        _ => return None,
+    };
+    let arn = format!(
+        "arn:aws:apigateway:{}::/{folder}/{}",
+        job.cx.region, physical.id
+    );
+    Some(TagOperations::listed_by("apigatewayv2", "GetTags", "ResourceArn").of(&arn))
+}
+
+/// Returns the properties with the response parameters of an integration as the operations take
+/// them: a map from destination to source for each status. Templates have lists.
+fn with_parameter_maps(properties: &Map<String, Value>) -> Map<String, Value> {
+    let mut properties = properties.clone();
+    let statuses = properties
+        .get_mut("ResponseParameters")
+        .and_then(Value::as_object_mut);
+    for status in statuses.into_iter().flat_map(Map::values_mut) {
+        if let Some(list) = status
+            .get("ResponseParameters")
+            .filter(|list| list.is_array())
+        {
+            *status = items(list)
+                .map(|one| (text(&one["Destination"]), one["Source"].clone()))
+                .collect();
+        }
+    }
+    properties
+}
+
+async fn read_integration(job: &Job<'_>) -> Result<Value, Failure> {
+    let actual = job
+        .fetch_optional(
+            SERVICE,
+            "GetIntegration",
+            job.place(),
+            "/ResponseParameters",
+        )
+        .await?;
+    let expected = Value::Object(with_parameter_maps(&job.properties));
+    let is_same = is_equivalent(&expected["ResponseParameters"], &actual);
+    let wanted = job.property("ResponseParameters").filter(|_| is_same);
+    Ok(json!({ "ResponseParameters": wanted.unwrap_or(&actual) }))
+}

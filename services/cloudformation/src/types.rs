@@ -1,0 +1,218 @@
+//! The types of CloudFormation itself: custom resources, nested stacks, wait conditions and macros.
+
+use std::time::Duration;
+
+use hearth_core::Arn;
+use hearth_kit::{Context, Failure};
+use serde_json::{Map, Value, json};
+
+use hearth_kit::cloudformation::{CUSTOM_RESOURCE, Job, Provider, Type, physical};
+
+use crate::documents::Physical;
+use crate::functions::{strings, text};
+use crate::{dynamic, macros, nested, requests, signals};
+
+/// The longest wait for a custom resource: "The default value is 3600 seconds (1 hour)."
+const ANSWER_TIMEOUT: Duration = Duration::from_hours(1);
+
+pub(crate) static PROVIDER: Provider = Provider::new(
+    &[TYPES],
+    include_str!("../resource-schemas.json"),
+    include_str!("../resource-rules.json"),
+);
+
+const TYPES: &[Type] = &[
+    // CDK's statistics about its own use, which stay in the template.
+    Type {
+        name: "AWS::CDK::Metadata",
+        attributes: &[],
+        create: |job| Box::pin(async { Ok(physical(job.name("", 128), Value::Null, Value::Null)) }),
+        update: |job| Box::pin(job.unchanged()),
+        delete: |_| Box::pin(async { Ok(()) }),
+    },
+    Type {
+        name: CUSTOM_RESOURCE,
+        attributes: &["*"],
+        create: |job| Box::pin(ask(job, "Create")),
+        update: |job| Box::pin(ask(job, "Update")),
+        delete: |job| Box::pin(async move { ask(job, "Delete").await.map(drop) }),
+    },
+    Type {
+        name: nested::TYPE,
+        attributes: &["*"],
+        create: |job| Box::pin(nested::create(job)),
+        update: |job| Box::pin(nested::update(job)),
+        delete: |job| Box::pin(nested::delete(job)),
+    },
+    Type {
+        name: "AWS::CloudFormation::WaitConditionHandle",
+        attributes: &[],
+        create: |job| Box::pin(handle(job)),
+        update: |job| Box::pin(handle(job)),
+        delete: |job| {
+            Box::pin(async move { signals::close(job.cx, &text(&job.handle("Token"))).await })
+        },
+    },
+    Type {
+        name: "AWS::CloudFormation::WaitCondition",
+        attributes: &["Data"],
+        create: |job| Box::pin(wait(job)),
+        update: |job| Box::pin(wait(job)),
+        delete: |_| Box::pin(async { Ok(()) }),
+    },
+    Type {
+        name: "AWS::CloudFormation::Macro",
+        attributes: &[],
+        create: |job| Box::pin(macros::create(job)),
+        update: |job| Box::pin(macros::create(job)),
+        delete: |job| Box::pin(macros::delete(job)),
+    },
+];
+
+/// Sends a request to the function of a custom resource, and waits for its answer. Source:
+/// <https://docs.aws.amazon.com/AWSCloudFormation/latest/UserGuide/crpg-ref.html>
+async fn ask(job: &Job<'_>, request: &str) -> Result<Physical, Failure> {
+    // After a failed update, the old properties are those that the provider was asked for last.
+    let handle = job.before.and_then(|before| before.handles().last());
+    let before = handle.map(|handle| handle.get("Properties").cloned().unwrap_or_default());
+    // The stored properties have references in place of secrets.
+    let kept = match (&before, request) {
+        (Some(before), "Delete") => before.clone(),
+        _ => Value::Object(strings(&job.given)),
+    };
+    let (properties, before) = with_secrets(job.cx, (&kept, before), request).await?;
+    let function = properties.get("ServiceToken").map(text).unwrap_or_default();
+    let seconds = properties.get("ServiceTimeout").map(text);
+    let seconds = seconds.and_then(|text| text.trim().parse().ok());
+    let (stack, id) = (job.stack, job.id());
+    let token = format!(
+        "{} {} {} {request} {id}",
+        job.token, stack.operation_id, stack.is_rollback
+    );
+    let token = requests::digest(&token);
+    let mut event = json!({
+        "RequestType": request,
+        "ServiceToken": function,
+        "ResponseURL": signals::url(job.cx, &token),
+        "StackId": job.stack.id,
+        "RequestId": token,
+        "LogicalResourceId": job.logical_id,
+        "ResourceType": job.kind,
+        "ResourceProperties": properties,
+    });
+    if request != "Create" {
+        event["PhysicalResourceId"] = job.id().into();
+    }
+    if let Some(before) = before.filter(|_| request == "Update") {
+        event["OldResourceProperties"] = before;
+    }
+    // A gateway that goes on with the operation of another one asks again only if it cannot know
+    // whether the function was asked. The request has the same id then.
+    if signals::open(job.cx, &token).await? {
+        if let Err(failure) = send(job, &function, &event).await {
+            signals::close(job.cx, &token).await?;
+            // Without the function there is nothing left that could delete the resource.
+            if request == "Delete" && failure.is_missing() {
+                return Ok(Physical::default());
+            }
+            return Err(failure);
+        }
+        signals::asked(job.cx, &token).await?;
+    }
+    if request == "Update" {
+        job.note_handle(job.id(), json!({ "Properties": kept }));
+    }
+    let timeout = seconds
+        .map_or(ANSWER_TIMEOUT, Duration::from_secs)
+        .min(ANSWER_TIMEOUT);
+    let answers = signals::wait(job.cx, &token, (1, timeout)).await;
+    if !answers.as_ref().is_err_and(Failure::is_passing) {
+        signals::close(job.cx, &token).await?;
+    }
+    let answer = answers?.into_iter().next().unwrap_or_default();
+    let member = |name: &str| answer.get(name).map(text).unwrap_or_default();
+    let handle = json!({ "Properties": kept });
+    job.note(&physical(member("PhysicalResourceId"), Value::Null, handle));
+    if member("Status") != "SUCCESS" {
+        let reason = format!(
+            "Received response status [{}] from custom resource. Message returned: {}",
+            member("Status"),
+            member("Reason")
+        );
+        return Err(Failure::new("CustomResourceFailed", reason, 400));
+    }
+    let id = Some(member("PhysicalResourceId")).filter(|id| !id.is_empty());
+    let id = id.unwrap_or_else(|| job.id().to_owned());
+    let data = answer.get("Data").cloned().unwrap_or_default();
+    Ok(physical(id, data, json!({ "Properties": kept })))
+}
+
+/// Sends a request to the provider of a custom resource, which is a topic or a function.
+async fn send(job: &Job<'_>, provider: &str, event: &Value) -> Result<(), Failure> {
+    let event = event.to_string();
+    let sent = if Arn::parts(provider).service == "sns" {
+        let subject = "AWS CloudFormation custom resource request";
+        let input = json!({ "TopicArn": provider, "Subject": subject, "Message": event });
+        job.cx.call("sns", "Publish", input).await
+    } else {
+        let input =
+            json!({ "FunctionName": provider, "InvocationType": "Event", "Payload": event });
+        job.cx.call("lambda", "Invoke", input).await
+    };
+    sent.map(drop)
+}
+
+/// Returns the new and the old properties with the secrets that they refer to.
+async fn with_secrets(
+    cx: &Context,
+    (kept, before): (&Value, Option<Value>),
+    request: &str,
+) -> Result<(Value, Option<Value>), Failure> {
+    let Some(before) = before else {
+        return Ok((dynamic::resolve(cx, kept.clone()).await?, None));
+    };
+    // A secret that no longer exists must not block the deletion of the resource.
+    let old = dynamic::resolve(cx, before.clone()).await.unwrap_or(before);
+    let new = match request {
+        "Delete" => old.clone(),
+        _ => dynamic::resolve(cx, kept.clone()).await?,
+    };
+    Ok((new, Some(old)))
+}
+
+async fn handle(job: &Job<'_>) -> Result<Physical, Failure> {
+    signals::open(job.cx, job.token).await?;
+    let url = signals::url(job.cx, job.token);
+    Ok(physical(url, Value::Null, json!({ "Token": job.token })))
+}
+
+async fn wait(job: &Job<'_>) -> Result<Physical, Failure> {
+    let handle = job.text("Handle").unwrap_or_default();
+    let token = handle.rsplit('/').next().unwrap_or_default();
+    let number = |name: &str| job.text(name).and_then(|text| text.parse::<u64>().ok());
+    let count = usize::try_from(number("Count").unwrap_or(1)).unwrap_or(1);
+    let timeout = Duration::from_secs(number("Timeout").unwrap_or(43_200).min(43_200));
+    let answers = signals::wait(job.cx, token, (count, timeout)).await?;
+    let mut data = Map::new();
+    for answer in answers {
+        let member = |name: &str| answer.get(name).map(text).unwrap_or_default();
+        if member("Status") != "SUCCESS" {
+            let reason = format!(
+                "WaitCondition received failed message: '{}' for uniqueId: {}",
+                member("Reason"),
+                member("UniqueId")
+            );
+            return Err(Failure::new("WaitConditionFailed", reason, 400));
+        }
+        data.insert(
+            member("UniqueId"),
+            answer.get("Data").cloned().unwrap_or_default(),
+        );
+    }
+    let data = Value::Object(data).to_string();
+    Ok(physical(
+        job.name("", 128),
+        json!({ "Data": data }),
+        Value::Null,
+    ))
+}

@@ -1,0 +1,122 @@
+//! CloudFormation's resource types of CloudWatch.
+
+use hearth_kit::Failure;
+use hearth_kit::cloudformation::{
+    Job, Physical, Provider, Reader, TagOperations, TagTarget, Type, physical,
+};
+use serde_json::{Value, json};
+
+const SERVICE: &str = "cloudwatch";
+/// "The name must be between 1 and 255 characters".
+const NAME_MAX: usize = 255;
+
+pub(crate) static PROVIDER: Provider = Provider::new(
+    &[TYPES],
+    include_str!("../resource-schemas.json"),
+    include_str!("../resource-rules.json"),
+)
+.with_readers(READERS)
+.with_tags(tags);
+
+const TYPES: &[Type] = &[
+    Type {
+        name: "AWS::CloudWatch::Alarm",
+        attributes: &["Arn"],
+        create: |job| Box::pin(alarm(job, "PutMetricAlarm")),
+        update: |job| Box::pin(alarm(job, "PutMetricAlarm")),
+        delete: |job| Box::pin(delete_alarm(job)),
+    },
+    Type {
+        name: "AWS::CloudWatch::CompositeAlarm",
+        attributes: &["Arn"],
+        create: |job| Box::pin(alarm(job, "PutCompositeAlarm")),
+        update: |job| Box::pin(alarm(job, "PutCompositeAlarm")),
+        delete: |job| Box::pin(delete_alarm(job)),
+    },
+    Type {
+        name: "AWS::CloudWatch::Dashboard",
+        attributes: &[],
+        create: |job| Box::pin(dashboard(job)),
+        update: |job| Box::pin(dashboard(job)),
+        delete: |job| {
+            Box::pin(async move {
+                let input = json!({ "DashboardNames": [job.id()] });
+                job.remove(SERVICE, "DeleteDashboards", input).await
+            })
+        },
+    },
+];
+
+/// Refuses the name of an alarm that is not the stack's. The operation itself would replace it.
+async fn refuse_other(job: &Job<'_>, name: &str) -> Result<(), Failure> {
+    if job.before.is_some() || job.is_own("AlarmName") {
+        return Ok(());
+    }
+    let types = ["MetricAlarm", "CompositeAlarm"];
+    let input = json!({ "AlarmNames": [name], "AlarmTypes": types });
+    let found = job.call(SERVICE, "DescribeAlarms", input).await?;
+    let mut lists = ["MetricAlarms", "CompositeAlarms"].iter();
+    let is_taken = lists.any(|list| {
+        let list = found.get(*list).and_then(Value::as_array);
+        list.is_some_and(|list| !list.is_empty())
+    });
+    match is_taken {
+        true => {
+            let text = format!("The alarm {name} already exists.");
+            Err(Failure::new("AlreadyExists", text, 400))
+        }
+        false => Ok(()),
+    }
+}
+
+/// Makes or changes an alarm. The operations take all of its properties.
+async fn alarm(job: &Job<'_>, operation: &str) -> Result<Physical, Failure> {
+    let name = job.id_or_name("AlarmName", NAME_MAX);
+    refuse_other(job, &name).await?;
+    let mut input = job.properties.clone();
+    input.insert("AlarmName".to_owned(), name.as_str().into());
+    input.insert("Tags".to_owned(), job.tag_list());
+    job.call(SERVICE, operation, Value::Object(input)).await?;
+    let arn = job.cx.arn(SERVICE, &format!("alarm:{name}"));
+    Ok(physical(name, json!({ "Arn": arn }), Value::Null))
+}
+
+async fn delete_alarm(job: &Job<'_>) -> Result<(), Failure> {
+    let input = json!({ "AlarmNames": [job.id()] });
+    job.remove(SERVICE, "DeleteAlarms", input).await
+}
+
+async fn dashboard(job: &Job<'_>) -> Result<Physical, Failure> {
+    let name = job.id_or_name("DashboardName", NAME_MAX);
+    let input = json!({ "DashboardName": name, "DashboardBody": job.text("DashboardBody") });
+    job.call(SERVICE, "PutDashboard", input).await?;
+    Ok(physical(name, Value::Null, Value::Null))
+}
+
+const READERS: &[(&str, Reader)] = &[
+    ("AWS::CloudWatch::Alarm", |job| {
+        Box::pin(read_alarm(job, "MetricAlarm"))
+    }),
+    ("AWS::CloudWatch::CompositeAlarm", |job| {
+        Box::pin(read_alarm(job, "CompositeAlarm"))
+    }),
+    ("AWS::CloudWatch::Dashboard", |job| {
+        Box::pin(job.fetch(
+            SERVICE,
+            "GetDashboard",
+            json!({ "DashboardName": job.id_or_name("DashboardName", NAME_MAX) }),
+            "",
+        ))
+    }),
+];
+
+fn tags(job: &Job<'_>, physical: &Physical) -> Option<TagTarget> {
+    let target = TagOperations::usual(SERVICE).of(&physical.attribute("Arn"));
+    job.kind.ends_with("Alarm").then_some(target)
+}
+
+async fn read_alarm(job: &Job<'_>, kind: &str) -> Result<Value, Failure> {
+    let input = json!({ "AlarmNames": [job.id()], "AlarmTypes": [kind] });
+    job.fetch(SERVICE, "DescribeAlarms", input, &format!("/{kind}s/0"))
+        .await
+}

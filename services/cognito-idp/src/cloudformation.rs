@@ -1,0 +1,294 @@
+//! CloudFormation's resource types of Amazon Cognito's user pools.
+
+use hearth_kit::Failure;
+use hearth_kit::cloudformation::{Job, Physical, Provider, Reader, Row, Type, member, physical};
+use hearth_kit::row_type;
+use serde_json::{Map, Value, json};
+
+const SERVICE: &str = "cognito-idp";
+const ADMIN_CREATE: &str = "AdminCreateUser";
+
+const CLIENT: Row = Row {
+    service: SERVICE,
+    noun: "UserPoolClient",
+    id: "ClientId",
+    answer: "UserPoolClient.ClientId",
+    path: &["UserPoolId"],
+};
+
+pub(crate) static PROVIDER: Provider = Provider::new(
+    &[TYPES],
+    include_str!("../resource-schemas.json"),
+    include_str!("../resource-rules.json"),
+)
+.with_readers(READERS);
+
+const TYPES: &[Type] = &[
+    Type {
+        name: "AWS::Cognito::UserPool",
+        attributes: &["Arn", "ProviderName", "ProviderURL", "UserPoolId"],
+        create: |job| Box::pin(create_pool(job)),
+        update: |job| Box::pin(update_pool(job)),
+        delete: |job| {
+            Box::pin(async move {
+                let input = json!({ "UserPoolId": job.id() });
+                job.remove(SERVICE, "DeleteUserPool", input).await
+            })
+        },
+    },
+    Type {
+        name: "AWS::Cognito::UserPoolClient",
+        attributes: &["ClientId", "ClientSecret"],
+        create: |job| Box::pin(create_client(job)),
+        update: |job| Box::pin(update_client(job)),
+        delete: |job| Box::pin(CLIENT.delete(job)),
+    },
+    row_type!(
+        "AWS::Cognito::UserPoolResourceServer",
+        Row {
+            service: SERVICE,
+            noun: "ResourceServer",
+            id: "Identifier",
+            answer: "ResourceServer.Identifier",
+            path: &["UserPoolId"],
+        },
+        []
+    ),
+    Type {
+        name: "AWS::Cognito::UserPoolDomain",
+        attributes: &["CloudFrontDistribution"],
+        create: |job| Box::pin(domain(job, "CreateUserPoolDomain")),
+        update: |job| Box::pin(domain(job, "UpdateUserPoolDomain")),
+        delete: |job| Box::pin(remove(job, "DeleteUserPoolDomain", "Domain")),
+    },
+    Type {
+        name: "AWS::Cognito::UserPoolGroup",
+        attributes: &[],
+        create: |job| Box::pin(named(job, "CreateGroup", ("GroupName", 128))),
+        update: |job| Box::pin(update_group(job)),
+        delete: |job| Box::pin(remove(job, "DeleteGroup", "GroupName")),
+    },
+    Type {
+        name: "AWS::Cognito::UserPoolUser",
+        attributes: &[],
+        create: |job| Box::pin(named(job, ADMIN_CREATE, ("Username", 128))),
+        update: |job| Box::pin(job.unchanged()),
+        delete: |job| Box::pin(remove(job, "AdminDeleteUser", "Username")),
+    },
+    Type {
+        name: "AWS::Cognito::UserPoolUserToGroupAttachment",
+        attributes: &[],
+        create: |job| Box::pin(attach(job)),
+        update: |job| Box::pin(job.unchanged()),
+        delete: |job| {
+            Box::pin(async move {
+                let handle = job.before.map(|before| before.handle.clone());
+                let input = Value::Object(handle.unwrap_or_default());
+                job.remove(SERVICE, "AdminRemoveUserFromGroup", input).await
+            })
+        },
+    },
+];
+
+/// Makes a client. A template may leave its name out, and the operation may not.
+async fn create_client(job: &Job<'_>) -> Result<Physical, Failure> {
+    let mut input = job.properties.clone();
+    input.insert("ClientName".to_owned(), job.name("ClientName", 128).into());
+    CLIENT.create_of(job, input).await
+}
+
+/// Changes a client. The operation resets the members that it does not get.
+async fn update_client(job: &Job<'_>) -> Result<Physical, Failure> {
+    let mut input = job.properties.clone();
+    input.insert("ClientId".to_owned(), job.id().into());
+    input.insert("ClientName".to_owned(), job.name("ClientName", 128).into());
+    job.call(SERVICE, "UpdateUserPoolClient", input.into())
+        .await?;
+    job.unchanged().await
+}
+
+/// Returns the properties of a pool with the names of the operations.
+fn pool(job: &Job<'_>) -> Map<String, Value> {
+    let mut input = job.properties.clone();
+    let name = job.name("UserPoolName", 128);
+    input.insert("PoolName".to_owned(), name.into());
+    let mut tags = json!(job.tags());
+    if let Some(own) = job.property("UserPoolTags").and_then(Value::as_object) {
+        for (key, value) in own {
+            tags[key.as_str()] = value.clone();
+        }
+    }
+    input.insert("UserPoolTags".to_owned(), tags);
+    input
+}
+
+async fn create_pool(job: &Job<'_>) -> Result<Physical, Failure> {
+    let input = Value::Object(pool(job));
+    let answer = job.call(SERVICE, "CreateUserPool", input).await?;
+    let made = answer.get("UserPool").and_then(Value::as_object);
+    let made = made.cloned().unwrap_or_default();
+    let id = member(&made, "Id");
+    let provider = format!("cognito-idp.{}.amazonaws.com/{id}", job.cx.region);
+    let attributes = json!({
+        "Arn": member(&made, "Arn"), "ProviderName": provider,
+        "ProviderURL": format!("https://{provider}"), "UserPoolId": id,
+    });
+    Ok(physical(id, attributes, Value::Null))
+}
+
+/// Changes a pool. A new pool would have no users, so no change replaces it.
+async fn update_pool(job: &Job<'_>) -> Result<Physical, Failure> {
+    let id = json!({ "UserPoolId": job.id() });
+    if job.changed.contains("Schema") {
+        let answer = job.call(SERVICE, "DescribeUserPool", id.clone()).await?;
+        let known = answer.get("UserPool").cloned().unwrap_or_default();
+        let known = known["SchemaAttributes"].as_array().cloned();
+        let known = known.unwrap_or_default();
+        let wanted = job.property("Schema").and_then(Value::as_array).cloned();
+        let mut wanted = wanted.unwrap_or_default();
+        wanted.retain(|one| {
+            let name = one["Name"].as_str().unwrap_or_default();
+            let is_known = |known: &Value| {
+                let known = known["Name"].as_str().unwrap_or_default();
+                known.rsplit(':').next() == Some(name)
+            };
+            !known.iter().any(is_known)
+        });
+        if !wanted.is_empty() {
+            let input = json!({ "UserPoolId": job.id(), "CustomAttributes": wanted });
+            job.call(SERVICE, "AddCustomAttributes", input).await?;
+        }
+    }
+    let mut input = pool(job);
+    input.insert("UserPoolId".to_owned(), job.id().into());
+    let input = Value::Object(input);
+    job.call(SERVICE, "UpdateUserPool", input).await?;
+    Ok(job.before.cloned().unwrap_or_default())
+}
+
+async fn domain(job: &Job<'_>, operation: &str) -> Result<Physical, Failure> {
+    let input = Value::Object(job.properties.clone());
+    let answer = job.call(SERVICE, operation, input).await?;
+    let host = member(&answer, "CloudFrontDomain");
+    let domain = job.text("Domain").unwrap_or_default();
+    let handle = json!({ "UserPoolId": job.text("UserPoolId") });
+    let attributes = json!({ "CloudFrontDistribution": host });
+    Ok(physical(domain, attributes, handle))
+}
+
+/// Makes or changes something whose name is its id. A template may leave the name out.
+async fn named(
+    job: &Job<'_>,
+    operation: &str,
+    (property, most): (&str, usize),
+) -> Result<Physical, Failure> {
+    let name = match job.before {
+        Some(before) if operation != ADMIN_CREATE => before.id.clone(),
+        _ => job.name(property, most),
+    };
+    let mut input = job.properties.clone();
+    input.insert(property.to_owned(), name.as_str().into());
+    let answer = job.update(SERVICE, operation, input).await?;
+    // The pool may choose the username itself.
+    let user = answer.get("User").and_then(Value::as_object);
+    let name = user.map_or(name, |user| member(user, "Username"));
+    let handle = json!({ "UserPoolId": job.text("UserPoolId") });
+    Ok(physical(name, Value::Null, handle))
+}
+
+/// UpdateGroup authorizes the change, but it cannot remove a setting.
+async fn update_group(job: &Job<'_>) -> Result<Physical, Failure> {
+    let mut input = job.properties.clone();
+    input.insert("GroupName".to_owned(), job.id().into());
+    job.call(SERVICE, "UpdateGroup", input.into()).await?;
+    let name = format!(
+        "{}/{}",
+        job.text("UserPoolId").unwrap_or_default(),
+        job.id()
+    );
+    let reset = job.cx.update::<crate::documents::Group, _>(&name, |found| {
+        let group = &mut found.value;
+        group.description.take_if(|_| job.is_removed("Description"));
+        group.precedence.take_if(|_| job.is_removed("Precedence"));
+        group.role_arn.take_if(|_| job.is_removed("RoleArn"));
+        Ok(())
+    });
+    reset.await?;
+    job.unchanged().await
+}
+
+async fn remove(job: &Job<'_>, operation: &str, id: &str) -> Result<(), Failure> {
+    let input = json!({ "UserPoolId": job.handle("UserPoolId"), id: job.id() });
+    match job.remove(SERVICE, operation, input).await {
+        // "No such domain or user pool exists."
+        Err(failure) if failure.message.starts_with("No such domain") => Ok(()),
+        removed => removed,
+    }
+}
+
+async fn attach(job: &Job<'_>) -> Result<Physical, Failure> {
+    let names = ["UserPoolId", "GroupName", "Username"];
+    let parts = names.map(|name| job.text(name).unwrap_or_default());
+    let input: Map<String, Value> = names
+        .into_iter()
+        .zip(&parts)
+        .map(|(name, value)| (name.to_owned(), value.as_str().into()))
+        .collect();
+    let input = Value::Object(input);
+    job.call(SERVICE, "AdminAddUserToGroup", input.clone())
+        .await?;
+    Ok(physical(parts.join("|"), Value::Null, input))
+}
+
+const READERS: &[(&str, Reader)] = &[
+    ("AWS::Cognito::UserPool", |job| Box::pin(read_pool(job))),
+    ("AWS::Cognito::UserPoolClient", |job| {
+        Box::pin(job.fetch(
+            SERVICE,
+            "DescribeUserPoolClient",
+            job.place(),
+            "/UserPoolClient",
+        ))
+    }),
+    ("AWS::Cognito::UserPoolGroup", |job| {
+        Box::pin(job.fetch(
+            SERVICE,
+            "GetGroup",
+            json!({ "UserPoolId": job.handle("UserPoolId"), "GroupName": job.id() }),
+            "/Group",
+        ))
+    }),
+    ("AWS::Cognito::UserPoolResourceServer", |job| {
+        Box::pin(job.fetch(
+            SERVICE,
+            "DescribeResourceServer",
+            job.place(),
+            "/ResourceServer",
+        ))
+    }),
+    ("AWS::Cognito::UserPoolUser", |job| {
+        Box::pin(job.fetch(
+            SERVICE,
+            "AdminGetUser",
+            json!({ "UserPoolId": job.handle("UserPoolId"), "Username": job.id() }),
+            "",
+        ))
+    }),
+];
+
+async fn read_pool(job: &Job<'_>) -> Result<Value, Failure> {
+    let mut pool = job
+        .fetch(
+            SERVICE,
+            "DescribeUserPool",
+            json!({ "UserPoolId": job.id() }),
+            "/UserPool",
+        )
+        .await?;
+    pool["UserPoolName"] = pool["Name"].take();
+    if let Some(tags) = pool["UserPoolTags"].as_object_mut() {
+        let own = job.property("UserPoolTags").unwrap_or(&Value::Null);
+        tags.retain(|key, _| own.get(key).is_some() || !job.stack.tags.contains_key(key));
+    }
+    Ok(pool)
+}

@@ -1,0 +1,298 @@
+//! CloudFormation's resource types of EC2: security groups and their rules.
+
+use hearth_kit::Failure;
+use hearth_kit::cloudformation::{
+    Job, Physical, Provider, Reader, Type, items, member, physical, text,
+};
+use serde_json::{Map, Value, json};
+
+const SERVICE: &str = "ec2";
+const DIRECTIONS: [&str; 2] = ["Ingress", "Egress"];
+
+/// Makes the type of single rules in one direction.
+macro_rules! rule {
+    ($name:literal, $direction:literal) => {
+        Type {
+            name: $name,
+            attributes: &["Id"],
+            create: |job| Box::pin(create_rule(job, $direction)),
+            update: |job| Box::pin(describe_rule(job)),
+            delete: |job| Box::pin(delete_rule(job, $direction)),
+        }
+    };
+}
+
+pub(crate) static PROVIDER: Provider = Provider::new(
+    &[TYPES],
+    include_str!("../resource-schemas.json"),
+    include_str!("../resource-rules.json"),
+)
+.with_readers(READERS);
+
+const TYPES: &[Type] = &[
+    Type {
+        name: "AWS::EC2::SecurityGroup",
+        attributes: &["GroupId", "Id", "VpcId"],
+        create: |job| Box::pin(create_group(job)),
+        update: |job| Box::pin(update_group(job)),
+        delete: |job| {
+            let input = json!({ "GroupId": job.id() });
+            Box::pin(job.remove(SERVICE, "DeleteSecurityGroup", input))
+        },
+    },
+    rule!("AWS::EC2::SecurityGroupIngress", "Ingress"),
+    rule!("AWS::EC2::SecurityGroupEgress", "Egress"),
+];
+
+/// Returns the rule that every new group has.
+fn everywhere() -> Value {
+    json!({ "IpProtocol": "-1", "CidrIp": "0.0.0.0/0" })
+}
+
+/// Returns the input that authorizes or revokes a rule of a template.
+fn input(group: &str, rule: &Value) -> Value {
+    let peer = |names: &[&str], member: &str| {
+        let value = names.iter().find_map(|name| rule.get(name))?;
+        Some(json!([{ member: value, "Description": rule["Description"] }]))
+    };
+    let by_id = peer(
+        &["SourceSecurityGroupId", "DestinationSecurityGroupId"],
+        "GroupId",
+    );
+    json!({ "GroupId": group, "IpPermissions": [{
+        "IpProtocol": rule["IpProtocol"],
+        "FromPort": rule["FromPort"],
+        "ToPort": rule["ToPort"],
+        "IpRanges": peer(&["CidrIp"], "CidrIp"),
+        "Ipv6Ranges": peer(&["CidrIpv6"], "CidrIpv6"),
+        "PrefixListIds": peer(&["SourcePrefixListId", "DestinationPrefixListId"], "PrefixListId"),
+        "UserIdGroupPairs": by_id.or_else(|| peer(&["SourceSecurityGroupName"], "GroupName")),
+    }] })
+}
+
+/// Adds a rule. A rule that exists is no failure: an earlier attempt may have added it.
+async fn authorize(
+    job: &Job<'_>,
+    (group, direction): (&str, &str),
+    rule: &Value,
+) -> Result<Option<Map<String, Value>>, Failure> {
+    let operation = format!("AuthorizeSecurityGroup{direction}");
+    match job.call(SERVICE, &operation, input(group, rule)).await {
+        Err(failure) if failure.code == "InvalidPermission.Duplicate" => Ok(None),
+        answer => answer.map(Some),
+    }
+}
+
+async fn revoke(
+    job: &Job<'_>,
+    (group, direction): (&str, &str),
+    rule: &Value,
+) -> Result<(), Failure> {
+    let operation = format!("RevokeSecurityGroup{direction}");
+    job.remove(SERVICE, &operation, input(group, rule)).await
+}
+
+/// Returns the rules that the template gives a group. Without rules of egress, all of it is allowed.
+fn inline_rules(job: &Job<'_>, direction: &str) -> Vec<Value> {
+    match job.property(&format!("SecurityGroup{direction}")) {
+        Some(Value::Array(rules)) if !rules.is_empty() => rules.clone(),
+        Some(one @ Value::Object(_)) => vec![one.clone()],
+        _ if direction == "Egress" => vec![everywhere()],
+        _ => Vec::new(),
+    }
+}
+
+/// Brings the rules of a group from those in its handle to those of the template. A failure takes
+/// the earlier steps back, so that the handle stays true.
+async fn set_rules(job: &Job<'_>, mut group: Physical) -> Result<Physical, Failure> {
+    let mut steps = Vec::new();
+    for direction in DIRECTIONS {
+        let wanted = inline_rules(job, direction);
+        let had = group.handle.get(direction).and_then(Value::as_array);
+        let had = had.cloned().unwrap_or_default();
+        for (is_added, these, others) in [(false, &had, &wanted), (true, &wanted, &had)] {
+            let rules = these.iter().filter(|rule| !others.contains(rule));
+            steps.extend(rules.map(|rule| (is_added, direction, rule.clone())));
+        }
+        group.handle.insert(direction.to_owned(), wanted.into());
+    }
+    for (index, (is_added, direction, rule)) in steps.iter().enumerate() {
+        if let Err(failure) = set_rule(job, (&group.id, direction), rule, *is_added).await {
+            for (is_added, direction, rule) in steps[..index].iter().rev() {
+                set_rule(job, (&group.id, direction), rule, !is_added).await?;
+            }
+            return Err(failure);
+        }
+    }
+    Ok(group)
+}
+
+async fn set_rule(
+    job: &Job<'_>,
+    of: (&str, &str),
+    rule: &Value,
+    is_added: bool,
+) -> Result<(), Failure> {
+    match is_added {
+        true => authorize(job, of, rule).await.map(drop),
+        false => revoke(job, of, rule).await,
+    }
+}
+
+async fn create_group(job: &Job<'_>) -> Result<Physical, Failure> {
+    let (name, vpc) = (job.name("GroupName", 255), job.text("VpcId"));
+    let vpc = vpc.as_deref().unwrap_or(hearth_core::vpc::DEFAULT_VPC);
+    let input = json!({
+        "GroupName": name,
+        "Description": job.text("GroupDescription"),
+        "VpcId": vpc,
+        "TagSpecifications": [{ "ResourceType": "security-group", "Tags": job.tag_list() }],
+    });
+    let id = match job.call(SERVICE, "CreateSecurityGroup", input).await {
+        Err(failure) if failure.code == "InvalidGroup.Duplicate" && job.is_own("GroupName") => {
+            let filter = |name, value| json!({ "Name": name, "Values": [value] });
+            let filters = [filter("group-name", name.as_str()), filter("vpc-id", vpc)];
+            first_group(job, json!({ "Filters": filters })).await?
+        }
+        answer => member(&answer?, "GroupId"),
+    };
+    let attributes = json!({ "GroupId": id, "Id": id, "VpcId": vpc });
+    let made = physical(id, attributes, json!({ "Egress": [everywhere()] }));
+    job.note(&made);
+    set_rules(job, made).await
+}
+
+/// Returns the id of the first group that a request selects.
+async fn first_group(job: &Job<'_>, input: Value) -> Result<String, Failure> {
+    let found = Value::Object(job.call(SERVICE, "DescribeSecurityGroups", input).await?);
+    Ok(text(&found["SecurityGroups"][0]["GroupId"]))
+}
+
+async fn update_group(job: &Job<'_>) -> Result<Physical, Failure> {
+    let (id, tags) = (job.id(), job.tag_list());
+    job.call(SERVICE, "DeleteTags", json!({ "Resources": [id] }))
+        .await?;
+    if !tags.is_null() {
+        let input = json!({ "Resources": [id], "Tags": tags });
+        job.call(SERVICE, "CreateTags", input).await?;
+    }
+    set_rules(job, job.before.cloned().unwrap_or_default()).await
+}
+
+/// Returns the id of the group of a single rule.
+async fn group_of(job: &Job<'_>) -> Result<String, Failure> {
+    if let Some(id) = job.text("GroupId") {
+        return Ok(id);
+    }
+    let name = job.text("GroupName").unwrap_or_default();
+    first_group(job, json!({ "GroupNames": [name] })).await
+}
+
+async fn create_rule(job: &Job<'_>, direction: &str) -> Result<Physical, Failure> {
+    let (group, rule) = (group_of(job).await?, Value::Object(job.properties.clone()));
+    // "The default rule is removed only when you specify one or more egress rules."
+    if direction == "Egress" {
+        revoke(job, (&group, direction), &everywhere()).await?;
+    }
+    let mut added = authorize(job, (&group, direction), &rule).await?;
+    if added.is_none() {
+        if !job.may_exist {
+            let text = format!("The specified rule already exists in the security group {group}.");
+            return Err(Failure::new("InvalidPermission.Duplicate", text, 400));
+        }
+        // The answer about an existing rule does not have its id.
+        revoke(job, (&group, direction), &rule).await?;
+        added = authorize(job, (&group, direction), &rule).await?;
+    }
+    let added = Value::Object(added.unwrap_or_default());
+    let id = text(&added["SecurityGroupRules"][0]["SecurityGroupRuleId"]);
+    Ok(physical(
+        &id,
+        json!({ "Id": id }),
+        json!({ "GroupId": group }),
+    ))
+}
+
+/// Sets the description, which is the only property of a rule that changes in place.
+async fn describe_rule(job: &Job<'_>) -> Result<Physical, Failure> {
+    let named = json!({ "SecurityGroupRuleIds": [job.id()] });
+    let found = Value::Object(
+        job.call(SERVICE, "DescribeSecurityGroupRules", named)
+            .await?,
+    );
+    let mut rule = found["SecurityGroupRules"][0].clone();
+    rule["ReferencedGroupId"] = rule["ReferencedGroupInfo"]["GroupId"].clone();
+    rule["Description"] = job.text("Description").into();
+    let updates = json!([{ "SecurityGroupRuleId": job.id(), "SecurityGroupRule": rule }]);
+    let input = json!({ "GroupId": job.handle("GroupId"), "SecurityGroupRules": updates });
+    job.call(SERVICE, "ModifySecurityGroupRules", input).await?;
+    Ok(job.before.cloned().unwrap_or_default())
+}
+
+async fn delete_rule(job: &Job<'_>, direction: &str) -> Result<(), Failure> {
+    let input = json!({ "GroupId": job.handle("GroupId"), "SecurityGroupRuleIds": [job.id()] });
+    let operation = format!("RevokeSecurityGroup{direction}");
+    job.remove(SERVICE, &operation, input).await
+}
+
+const READERS: &[(&str, Reader)] = &[
+    ("AWS::EC2::SecurityGroup", |job| Box::pin(read_group(job))),
+    ("AWS::EC2::SecurityGroupEgress", |job| {
+        Box::pin(read_rule(job))
+    }),
+    ("AWS::EC2::SecurityGroupIngress", |job| {
+        Box::pin(read_rule(job))
+    }),
+];
+
+async fn read_rule(job: &Job<'_>) -> Result<Value, Failure> {
+    let input = json!({ "SecurityGroupRuleIds": [job.id()] });
+    job.fetch(
+        SERVICE,
+        "DescribeSecurityGroupRules",
+        input,
+        "/SecurityGroupRules/0",
+    )
+    .await
+}
+
+async fn read_group(job: &Job<'_>) -> Result<Value, Failure> {
+    let input = json!({ "GroupIds": [job.id()] });
+    let group = job
+        .fetch(
+            SERVICE,
+            "DescribeSecurityGroups",
+            input,
+            "/SecurityGroups/0",
+        )
+        .await?;
+    let input = json!({ "Filters": [{ "Name": "group-id", "Values": [job.id()] }] });
+    let rules = job
+        .fetch_optional(
+            SERVICE,
+            "DescribeSecurityGroupRules",
+            input,
+            "/SecurityGroupRules",
+        )
+        .await?;
+    let (egress, ingress): (Vec<Value>, Vec<Value>) = items(&rules)
+        .map(template_rule)
+        .partition(|rule| rule["IsEgress"] == true);
+    Ok(
+        json!({ "Tags": group["Tags"], "SecurityGroupEgress": egress, "SecurityGroupIngress": ingress }),
+    )
+}
+
+/// Adds the names that templates use to a rule.
+fn template_rule(rule: &Value) -> Value {
+    let mut named = rule.clone();
+    named["CidrIp"] = named["CidrIpv4"].take();
+    let side = if rule["IsEgress"] == true {
+        "Destination"
+    } else {
+        "Source"
+    };
+    named[format!("{side}SecurityGroupId")] = rule["ReferencedGroupInfo"]["GroupId"].clone();
+    named[format!("{side}PrefixListId")] = rule["PrefixListId"].clone();
+    named
+}

@@ -1,0 +1,366 @@
+//! CloudFormation's resource types of EventBridge.
+
+use hearth_kit::Failure;
+use hearth_kit::cloudformation::{
+    Job, Physical, Provider, Reader, Reading, TagOperations, TagTarget, Type, document, items,
+    member, physical, text,
+};
+use serde_json::{Map, Value, json};
+
+pub(crate) static PROVIDER: Provider = Provider::new(
+    &[TYPES],
+    include_str!("../resource-schemas.json"),
+    include_str!("../resource-rules.json"),
+)
+.with_readings(READINGS)
+.with_readers(READERS)
+.with_tags(tags);
+
+const TYPES: &[Type] = &[
+    Type {
+        name: "AWS::Events::Rule",
+        attributes: &["Arn"],
+        create: |job| Box::pin(rule(job)),
+        update: |job| Box::pin(rule(job)),
+        delete: |job| Box::pin(delete_rule(job)),
+    },
+    Type {
+        name: "AWS::Events::EventBus",
+        attributes: &["Arn", "Name", "Policy"],
+        create: |job| Box::pin(bus(job)),
+        update: |job| Box::pin(bus(job)),
+        delete: |job| {
+            Box::pin(async move {
+                let input = json!({ "Name": job.id() });
+                job.remove("events", "DeleteEventBus", input).await
+            })
+        },
+    },
+    Type {
+        name: "AWS::Events::EventBusPolicy",
+        attributes: &[],
+        create: |job| Box::pin(permission(job)),
+        update: |job| Box::pin(permission(job)),
+        delete: |job| {
+            Box::pin(async move {
+                let place = job.before.map(|before| before.handle.clone());
+                let place = Value::Object(place.unwrap_or_default());
+                job.remove("events", "RemovePermission", place).await
+            })
+        },
+    },
+    Type {
+        name: "AWS::Events::Archive",
+        attributes: &["ArchiveName", "Arn"],
+        create: |job| Box::pin(named(job, "Archive", "ArchiveName")),
+        update: |job| Box::pin(named(job, "Archive", "ArchiveName")),
+        delete: |job| {
+            Box::pin(async move {
+                let input = json!({ "ArchiveName": job.id() });
+                job.remove("events", "DeleteArchive", input).await
+            })
+        },
+    },
+    Type {
+        name: "AWS::Events::Connection",
+        attributes: &["Arn", "ArnForPolicy", "SecretArn"],
+        create: |job| Box::pin(named(job, "Connection", "Name")),
+        update: |job| Box::pin(named(job, "Connection", "Name")),
+        delete: |job| {
+            Box::pin(async move {
+                let input = json!({ "Name": job.id() });
+                job.remove("events", "DeleteConnection", input).await
+            })
+        },
+    },
+    Type {
+        name: "AWS::Events::ApiDestination",
+        attributes: &["Arn", "ArnForPolicy"],
+        create: |job| Box::pin(named(job, "ApiDestination", "Name")),
+        update: |job| Box::pin(named(job, "ApiDestination", "Name")),
+        delete: |job| {
+            Box::pin(async move {
+                let input = json!({ "Name": job.id() });
+                job.remove("events", "DeleteApiDestination", input).await
+            })
+        },
+    },
+];
+
+/// Returns a property that is JSON in templates and a text in the API.
+fn json_text(job: &Job<'_>, name: &str) -> Value {
+    match job.property(name) {
+        Some(Value::String(text)) => text.as_str().into(),
+        Some(value) => value.to_string().into(),
+        None => Value::Null,
+    }
+}
+
+/// Returns the properties without those that are null.
+fn given(members: Value) -> Value {
+    let Value::Object(members) = members else {
+        return members;
+    };
+    let given = members.into_iter().filter(|(_, value)| !value.is_null());
+    Value::Object(given.collect())
+}
+
+/// Creates or changes a rule with its targets. The name in a template's reference is `BUS|RULE` for
+/// a rule of a bus other than the default one.
+async fn rule(job: &Job<'_>) -> Result<Physical, Failure> {
+    let bus = job
+        .text("EventBusName")
+        .unwrap_or_else(|| "default".to_owned());
+    let name = match job.before {
+        Some(before) => before.id.rsplit('|').next().unwrap_or_default().to_owned(),
+        None => job.name("Name", 64),
+    };
+    let place = json!({ "Name": name, "EventBusName": bus });
+    let id = match bus.rsplit('/').next().unwrap_or_default() {
+        "default" => name.clone(),
+        bus => format!("{bus}|{name}"),
+    };
+    // A rule on another bus is a new one, which replaces the old one.
+    if job.id() != id && !job.is_own("Name") {
+        match job.call("events", "DescribeRule", place.clone()).await {
+            Err(failure) if failure.is_missing() => {}
+            Err(failure) => return Err(failure),
+            Ok(_) => {
+                let text = format!("{name} already exists in another stack or outside of stacks.");
+                return Err(Failure::new("AlreadyExists", text, 400));
+            }
+        }
+    }
+    let input = given(json!({
+        "Name": name,
+        "EventBusName": bus,
+        "EventPattern": json_text(job, "EventPattern"),
+        "ScheduleExpression": job.property("ScheduleExpression"),
+        "State": job.property("State"),
+        "Description": job.property("Description"),
+        "RoleArn": job.property("RoleArn"),
+        "Tags": job.before.is_none().then(|| job.tag_list()),
+    }));
+    let answer = job.call("events", "PutRule", input).await?;
+    let arn = json!({ "Arn": member(&answer, "RuleArn") });
+    let made = physical(id, arn, place.clone());
+    job.note(&made);
+    let targets = job.items("Targets");
+    if job.changed.contains("Targets") {
+        let is_wanted = |id: &str| targets.iter().any(|target| text(&target["Id"]) == id);
+        remove_targets(job, &place, |id| !is_wanted(id) && job.owns("Targets", id)).await?;
+    }
+    if !targets.is_empty() {
+        let input = json!({ "Rule": name, "EventBusName": bus, "Targets": targets });
+        let response = job.call("events", "PutTargets", input).await?;
+        if let Some(failed) = response.get("FailedEntries").and_then(|all| all.get(0)) {
+            return Err(Failure::new(
+                text(&failed["ErrorCode"]),
+                text(&failed["ErrorMessage"]),
+                400,
+            ));
+        }
+    }
+    Ok(made)
+}
+
+/// Removes the targets of a rule whose ids `is_stale` selects.
+async fn remove_targets(
+    job: &Job<'_>,
+    place: &Value,
+    is_stale: impl Fn(&str) -> bool,
+) -> Result<(), Failure> {
+    let mut input = json!({ "Rule": place["Name"], "EventBusName": place["EventBusName"] });
+    let found = match job.call("events", "ListTargetsByRule", input.clone()).await {
+        Err(failure) if failure.is_missing() => return Ok(()),
+        found => found?,
+    };
+    let targets = found.get("Targets").and_then(Value::as_array);
+    let ids = targets
+        .into_iter()
+        .flatten()
+        .map(|target| text(&target["Id"]));
+    let ids: Vec<String> = ids.filter(|id| is_stale(id)).collect();
+    if ids.is_empty() {
+        return Ok(());
+    }
+    input["Ids"] = json!(ids);
+    job.remove("events", "RemoveTargets", input).await
+}
+
+async fn delete_rule(job: &Job<'_>) -> Result<(), Failure> {
+    let place = job.before.map(|before| before.handle.clone());
+    let place = Value::Object(place.unwrap_or_default());
+    remove_targets(job, &place, |_| true).await?;
+    job.remove("events", "DeleteRule", place).await
+}
+
+async fn bus(job: &Job<'_>) -> Result<Physical, Failure> {
+    let name = job.name("Name", 256);
+    let mut input = given(json!({
+        "Name": name,
+        "Description": job.property("Description"),
+        "KmsKeyIdentifier": job.property("KmsKeyIdentifier"),
+        "DeadLetterConfig": job.property("DeadLetterConfig"),
+        "LogConfig": job.property("LogConfig"),
+    }));
+    let arn = match job.before {
+        Some(before) => {
+            job.call("events", "UpdateEventBus", input).await?;
+            before.attributes.get("Arn").map(text).unwrap_or_default()
+        }
+        None => {
+            input["Tags"] = job.tag_list();
+            let answer = job.call("events", "CreateEventBus", input).await?;
+            member(&answer, "EventBusArn")
+        }
+    };
+    let policy = json_text(job, "Policy");
+    let attributes = json!({ "Arn": arn, "Name": name, "Policy": policy });
+    let made = physical(name.clone(), attributes, Value::Null);
+    job.note(&made);
+    if job.is_removed("Policy") {
+        let input = json!({ "EventBusName": name, "RemoveAllPermissions": true });
+        job.remove("events", "RemovePermission", input).await?;
+    } else if job.is_due("Policy") {
+        let input = json!({ "EventBusName": name, "Policy": policy });
+        job.call("events", "PutPermission", input).await?;
+    }
+    Ok(made)
+}
+
+/// Adds a statement to the policy of a bus. It may be a whole statement, or its parts.
+async fn permission(job: &Job<'_>) -> Result<Physical, Failure> {
+    let bus = job
+        .text("EventBusName")
+        .unwrap_or_else(|| "default".to_owned());
+    let id = job.text("StatementId").unwrap_or_default();
+    let place = json!({ "EventBusName": bus, "StatementId": id });
+    let mut input = given(json!({
+        "EventBusName": bus,
+        "StatementId": id,
+        "Action": job.property("Action"),
+        "Principal": job.property("Principal"),
+        "Condition": job.property("Condition"),
+    }));
+    // Other statements of the same policy may be written at the same time.
+    let _lock = job.stack.lock.lock().await;
+    if let Some(statement) = job.property("Statement") {
+        let mut statement: Map<String, Value> = hearth_core::json::from_str(&text(statement))
+            .map_err(|_| Failure::new("InvalidRequest", "Statement is not a JSON object.", 400))?;
+        let found = job
+            .call("events", "DescribeEventBus", json!({ "Name": bus }))
+            .await?;
+        let policy = found.get("Policy").map(text).unwrap_or_default();
+        let policy: Value = hearth_core::json::from_str(&policy).unwrap_or_default();
+        let mut all = policy["Statement"].as_array().cloned().unwrap_or_default();
+        all.retain(|one| one["Sid"] != id.as_str());
+        statement.insert("Sid".to_owned(), id.as_str().into());
+        all.push(Value::Object(statement));
+        let policy = json!({ "Version": "2012-10-17", "Statement": all });
+        input = json!({ "EventBusName": bus, "Policy": policy.to_string() });
+    }
+    job.call("events", "PutPermission", input).await?;
+    Ok(physical(format!("{bus}|{id}"), Value::Null, place))
+}
+
+/// Creates or changes a resource whose properties are the members of its operations.
+async fn named(job: &Job<'_>, noun: &str, name_of: &str) -> Result<Physical, Failure> {
+    let name = job.id_or_name(name_of, 48);
+    let mut input: Map<String, Value> = job.properties.clone();
+    input.insert(name_of.to_owned(), name.as_str().into());
+    if let Some(source) = input.remove("SourceArn").filter(|_| job.before.is_none()) {
+        input.insert("EventSourceArn".to_owned(), source);
+    }
+    if job.property("EventPattern").is_some() {
+        input.insert("EventPattern".to_owned(), json_text(job, "EventPattern"));
+    }
+    let verb = if job.before.is_some() {
+        "Update"
+    } else {
+        "Create"
+    };
+    let operation = format!("{verb}{noun}");
+    job.update("events", &operation, input).await?;
+    let place = json!({ name_of: name });
+    let found = job
+        .call("events", &format!("Describe{noun}"), place)
+        .await?;
+    let arn = member(&found, &format!("{noun}Arn"));
+    let attributes = json!({
+        "Arn": arn, "ArnForPolicy": arn.rsplit_once('/').map(|(short, _)| short),
+        "SecretArn": found.get("SecretArn"), "ArchiveName": found.get("ArchiveName"),
+    });
+    Ok(physical(name, given(attributes), Value::Null))
+}
+
+const READINGS: &[Reading] = &[Reading::new(
+    "AWS::Events::EventBus",
+    "events",
+    "DescribeEventBus",
+    "ListEventBuses",
+)
+.tagged("ListTagsForResource", "ResourceARN", "Arn")];
+
+const READERS: &[(&str, Reader)] = &[
+    ("AWS::Events::ApiDestination", |job| {
+        Box::pin(job.fetch(
+            "events",
+            "DescribeApiDestination",
+            json!({ "Name": job.id() }),
+            "",
+        ))
+    }),
+    ("AWS::Events::Archive", |job| {
+        Box::pin(job.fetch(
+            "events",
+            "DescribeArchive",
+            json!({ "ArchiveName": job.id() }),
+            "",
+        ))
+    }),
+    ("AWS::Events::Connection", |job| {
+        Box::pin(job.fetch(
+            "events",
+            "DescribeConnection",
+            json!({ "Name": job.id() }),
+            "",
+        ))
+    }),
+    ("AWS::Events::EventBusPolicy", |job| {
+        Box::pin(read_permission(job))
+    }),
+    ("AWS::Events::Rule", |job| Box::pin(read_rule(job))),
+];
+
+fn tags(job: &Job<'_>, physical: &Physical) -> Option<TagTarget> {
+    let target = TagOperations::usual("events").of(&physical.attribute("Arn"));
+    matches!(job.kind, "AWS::Events::EventBus" | "AWS::Events::Rule").then_some(target)
+}
+
+async fn read_rule(job: &Job<'_>) -> Result<Value, Failure> {
+    let mut rule = job.fetch("events", "DescribeRule", job.place(), "").await?;
+    let input = json!({ "Rule": job.handle("Name"), "EventBusName": job.handle("EventBusName") });
+    rule["Targets"] = job
+        .fetch_optional("events", "ListTargetsByRule", input, "/Targets")
+        .await?;
+    Ok(rule)
+}
+
+async fn read_permission(job: &Job<'_>) -> Result<Value, Failure> {
+    let input = json!({ "Name": job.text("EventBusName") });
+    let policy = document(&text(
+        &job.fetch("events", "DescribeEventBus", input, "/Policy")
+            .await?,
+    ));
+    let id = job.text("StatementId").unwrap_or_default();
+    let mut statement = job
+        .found(items(&policy["Statement"]).find(|one| one["Sid"] == id))?
+        .clone();
+    // The statement's own `Sid` is overwritten.
+    statement["Sid"] = job
+        .property("Statement")
+        .map(|own| own["Sid"].clone())
+        .unwrap_or_default();
+    Ok(json!({ "Statement": statement }))
+}

@@ -1,0 +1,135 @@
+//! CloudFormation's resource types of Firehose.
+
+use hearth_kit::Failure;
+use hearth_kit::cloudformation::{
+    Job, Physical, Provider, Reader, Reading, TagOperations, TagTarget, Type, member, physical,
+};
+use serde_json::{Value, json};
+
+const SERVICE: &str = "firehose";
+/// The properties that are destinations, without their last part.
+const DESTINATIONS: [&str; 2] = ["ExtendedS3Destination", "S3Destination"];
+
+pub(crate) static PROVIDER: Provider = Provider::new(
+    &[TYPES],
+    include_str!("../resource-schemas.json"),
+    include_str!("../resource-rules.json"),
+)
+.with_readings(READINGS)
+.with_readers(READERS)
+.with_tags(tags);
+
+const TYPES: &[Type] = &[Type {
+    name: "AWS::KinesisFirehose::DeliveryStream",
+    attributes: &["Arn"],
+    create: |job| Box::pin(create(job)),
+    update: |job| Box::pin(update(job)),
+    delete: |job| {
+        Box::pin(async move {
+            let input = json!({ "DeliveryStreamName": job.id() });
+            job.remove(SERVICE, "DeleteDeliveryStream", input).await
+        })
+    },
+}];
+
+async fn create(job: &Job<'_>) -> Result<Physical, Failure> {
+    let name = job.name("DeliveryStreamName", 64);
+    let mut input = job.properties.clone();
+    input.insert("DeliveryStreamName".to_owned(), name.as_str().into());
+    input.insert("Tags".to_owned(), job.tag_list());
+    match job
+        .call(SERVICE, "CreateDeliveryStream", input.into())
+        .await
+    {
+        // A gateway that died had made it.
+        Err(failure) if failure.is_taken() && job.is_own("DeliveryStreamName") => {}
+        made => drop(made?),
+    }
+    let arn = job.cx.arn(SERVICE, &format!("deliverystream/{name}"));
+    Ok(physical(name, json!({ "Arn": arn }), Value::Null))
+}
+
+async fn update(job: &Job<'_>) -> Result<Physical, Failure> {
+    let named = json!({ "DeliveryStreamName": job.id() });
+    let found = job.call(SERVICE, "DescribeDeliveryStream", named).await?;
+    let found = found.get("DeliveryStreamDescription");
+    let found = found.and_then(Value::as_object).cloned();
+    let version = member(&found.unwrap_or_default(), "VersionId");
+    for destination in DESTINATIONS {
+        let name = format!("{destination}Configuration");
+        let Some(new) = job.property(&name).filter(|_| job.changed.contains(&name)) else {
+            continue;
+        };
+        let new = with_defaults(new);
+        let input = json!({
+            "DeliveryStreamName": job.id(),
+            "CurrentDeliveryStreamVersionId": version,
+            "DestinationId": "destinationId-000000000001",
+            (format!("{destination}Update")): new,
+        });
+        job.call(SERVICE, "UpdateDestination", input).await?;
+    }
+    Ok(job.before.cloned().unwrap_or_default())
+}
+
+/// Returns a destination with the defaults of the members that it lacks, because an update keeps
+/// those.
+fn with_defaults(destination: &Value) -> Value {
+    let mut complete = json!({
+        "BufferingHints": { "IntervalInSeconds": 300, "SizeInMBs": 5 },
+        "CloudWatchLoggingOptions": { "Enabled": false },
+        "CompressionFormat": "UNCOMPRESSED",
+        "EncryptionConfiguration": { "NoEncryptionConfig": "NoEncryption" },
+        "ErrorOutputPrefix": "",
+        "FileExtension": "",
+        "Prefix": "",
+        "ProcessingConfiguration": { "Enabled": false, "Processors": [] },
+    });
+    for (name, value) in destination.as_object().into_iter().flatten() {
+        complete[name] = value.clone();
+    }
+    complete
+}
+
+const READINGS: &[Reading] = &[Reading::new(
+    "AWS::KinesisFirehose::DeliveryStream",
+    "firehose",
+    "DescribeDeliveryStream",
+    "ListDeliveryStreams",
+)];
+
+const READERS: &[(&str, Reader)] = &[("AWS::KinesisFirehose::DeliveryStream", |job| {
+    Box::pin(read(job))
+})];
+
+fn tags(_: &Job<'_>, physical: &Physical) -> Option<TagTarget> {
+    Some(
+        TagOperations::named(
+            SERVICE,
+            [
+                "ListTagsForDeliveryStream",
+                "TagDeliveryStream",
+                "UntagDeliveryStream",
+            ],
+            "DeliveryStreamName",
+        )
+        .of(&physical.id),
+    )
+}
+
+async fn read(job: &Job<'_>) -> Result<Value, Failure> {
+    let (input, pointer) = (
+        json!({ "DeliveryStreamName": job.id() }),
+        "/DeliveryStreamDescription/Destinations/0",
+    );
+    let found = job
+        .fetch(SERVICE, "DescribeDeliveryStream", input, pointer)
+        .await?;
+    let property = |name| {
+        (
+            format!("{name}Configuration"),
+            found[format!("{name}Description")].clone(),
+        )
+    };
+    Ok(DESTINATIONS.into_iter().map(property).collect())
+}

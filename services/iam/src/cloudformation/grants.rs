@@ -1,0 +1,82 @@
+//! The types of IAM that give one policy to one identity, or users to a group.
+
+use std::collections::BTreeSet;
+
+use hearth_kit::Failure;
+use hearth_kit::cloudformation::{Job, Physical, Type, physical, text};
+use serde_json::{Value, json};
+
+/// Makes the type of an inline policy: name, noun of the identity.
+macro_rules! inline_policy {
+    ($name:literal, $noun:literal) => {
+        Type {
+            name: $name,
+            attributes: &[],
+            create: |job| Box::pin(put(job, $noun)),
+            update: |job| Box::pin(put(job, $noun)),
+            delete: |job| {
+                Box::pin(async move {
+                    let handle = job.before.map(|before| before.handle.clone());
+                    let input = Value::Object(handle.unwrap_or_default());
+                    job.remove("iam", concat!("Delete", $noun, "Policy"), input)
+                        .await
+                })
+            },
+        }
+    };
+}
+
+pub(super) const TYPES: &[Type] = &[
+    inline_policy!("AWS::IAM::GroupPolicy", "Group"),
+    inline_policy!("AWS::IAM::RolePolicy", "Role"),
+    inline_policy!("AWS::IAM::UserPolicy", "User"),
+    Type {
+        name: "AWS::IAM::UserToGroupAddition",
+        attributes: &["Id"],
+        create: |job| Box::pin(members(job)),
+        update: |job| Box::pin(members(job)),
+        delete: |job| Box::pin(async move { leave(job, &BTreeSet::new()).await }),
+    },
+];
+
+async fn put(job: &Job<'_>, noun: &str) -> Result<Physical, Failure> {
+    let (identity, policy) = (format!("{noun}Name"), job.text("PolicyName"));
+    let handle = json!({ &identity: job.text(&identity), "PolicyName": policy });
+    let mut input = handle.clone();
+    input["PolicyDocument"] = job.property("PolicyDocument").cloned().unwrap_or_default();
+    job.call("iam", &format!("Put{noun}Policy"), input).await?;
+    let id = job.label(100);
+    Ok(physical(id, Value::Null, handle))
+}
+
+/// Adds the users to the group, and takes those out that the template lost.
+async fn members(job: &Job<'_>) -> Result<Physical, Failure> {
+    let group = job.text("GroupName");
+    let users = job.property("Users").and_then(Value::as_array);
+    let users: BTreeSet<String> = users.into_iter().flatten().map(text).collect();
+    let (id, mut done) = (job.label(100), Vec::new());
+    for user in &users {
+        let input = json!({ "GroupName": group, "UserName": user });
+        job.call("iam", "AddUserToGroup", input).await?;
+        done.push(user);
+        job.note_handle(&id, json!({ "GroupName": group, "Users": done }));
+    }
+    leave(job, &users).await?;
+    let handle = json!({ "GroupName": group, "Users": users });
+    Ok(physical(id.as_str(), json!({ "Id": id }), handle))
+}
+
+/// Removes the users that the resource had added, except those `kept` in its current group.
+async fn leave(job: &Job<'_>, kept: &BTreeSet<String>) -> Result<(), Failure> {
+    for handle in job.before.into_iter().flat_map(Physical::handles) {
+        let group = handle.get("GroupName").map(text);
+        let users = handle.get("Users").and_then(Value::as_array);
+        for user in users.into_iter().flatten() {
+            if group != job.text("GroupName") || !kept.contains(&text(user)) {
+                let input = json!({ "GroupName": group, "UserName": user });
+                job.remove("iam", "RemoveUserFromGroup", input).await?;
+            }
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,438 @@
+//! The types of IAM.
+
+use std::collections::BTreeSet;
+
+use hearth_kit::Failure;
+use hearth_kit::cloudformation::{Job, Physical, Type, member, physical, text};
+use serde_json::{Map, Value, json};
+
+const SERVICE: &str = "iam";
+
+/// The kinds of identities with policies: the noun in operations, and the property with the names.
+const IDENTITIES: [(&str, &str); 3] = [("Role", "Roles"), ("User", "Users"), ("Group", "Groups")];
+
+pub(super) const TYPES: &[Type] = &[
+    Type {
+        name: "AWS::IAM::Role",
+        attributes: &["Arn", "RoleId"],
+        create: |job| Box::pin(create(job, "Role")),
+        update: |job| Box::pin(update(job, "Role")),
+        delete: |job| Box::pin(delete(job, "Role")),
+    },
+    Type {
+        name: "AWS::IAM::User",
+        attributes: &["Arn"],
+        create: |job| Box::pin(create(job, "User")),
+        update: |job| Box::pin(update(job, "User")),
+        delete: |job| Box::pin(delete(job, "User")),
+    },
+    Type {
+        name: "AWS::IAM::Group",
+        attributes: &["Arn"],
+        create: |job| Box::pin(create(job, "Group")),
+        update: |job| Box::pin(update(job, "Group")),
+        delete: |job| Box::pin(delete(job, "Group")),
+    },
+    Type {
+        name: "AWS::IAM::Policy",
+        attributes: &["Id"],
+        create: |job| Box::pin(put_policy(job)),
+        update: |job| Box::pin(put_policy(job)),
+        delete: |job| Box::pin(async move { take_back(job, &BTreeSet::new()).await }),
+    },
+    Type {
+        name: "AWS::IAM::ManagedPolicy",
+        attributes: &[
+            "PolicyArn",
+            "PolicyId",
+            "PolicyName",
+            "DefaultVersionId",
+            "AttachmentCount",
+            "CreateDate",
+            "UpdateDate",
+            "IsAttachable",
+            "PermissionsBoundaryUsageCount",
+        ],
+        create: |job| Box::pin(managed_policy(job)),
+        update: |job| Box::pin(new_version(job)),
+        delete: |job| Box::pin(delete_managed(job)),
+    },
+    Type {
+        name: "AWS::IAM::ServiceLinkedRole",
+        attributes: &["RoleName"],
+        create: |job| Box::pin(linked_role(job)),
+        update: |job| {
+            Box::pin(async move {
+                let input = json!({ "RoleName": job.id(), "Description": job.text("Description").unwrap_or_default() });
+                job.call(SERVICE, "UpdateRole", input).await?;
+                Ok(job.before.cloned().unwrap_or_default())
+            })
+        },
+        delete: |job| {
+            Box::pin(async move {
+                let input = json!({ "RoleName": job.id() });
+                job.remove(SERVICE, "DeleteServiceLinkedRole", input).await
+            })
+        },
+    },
+    Type {
+        name: "AWS::IAM::AccessKey",
+        attributes: &["SecretAccessKey"],
+        create: |job| Box::pin(access_key(job)),
+        update: |job| {
+            Box::pin(async move {
+                let input = json!({ "UserName": job.handle("UserName"), "AccessKeyId": job.id(), "Status": job.text("Status").unwrap_or_else(|| "Active".to_owned()) });
+                job.call(SERVICE, "UpdateAccessKey", input).await?;
+                Ok(job.before.cloned().unwrap_or_default())
+            })
+        },
+        delete: |job| {
+            Box::pin(async move {
+                let input = json!({ "UserName": job.handle("UserName"), "AccessKeyId": job.id() });
+                job.remove(SERVICE, "DeleteAccessKey", input).await
+            })
+        },
+    },
+];
+
+/// Returns the name of an identity's member with its name: `RoleName`.
+fn name_of(noun: &str) -> String {
+    format!("{noun}Name")
+}
+
+async fn create(job: &Job<'_>, noun: &str) -> Result<Physical, Failure> {
+    let member_name = name_of(noun);
+    let name = job.name(&member_name, 64);
+    let mut input = job.properties.clone();
+    input.insert(member_name.clone(), name.as_str().into());
+    input.insert("Tags".to_owned(), job.tag_list());
+    let found = job
+        .call(SERVICE, &format!("Create{noun}"), Value::Object(input))
+        .await;
+    let found = match found {
+        Err(failure) if failure.is_taken() && job.text(&member_name).is_none() => {
+            job.call(SERVICE, &format!("Get{noun}"), json!({ member_name: name }))
+                .await?
+        }
+        made => made?,
+    };
+    let found = found
+        .get(noun)
+        .and_then(Value::as_object)
+        .cloned()
+        .unwrap_or_default();
+    let attributes = json!({ "Arn": member(&found, "Arn"), "RoleId": member(&found, "RoleId") });
+    let made = physical(name, attributes, Value::Null);
+    job.note(&made);
+    grant(job, noun, &made.id).await?;
+    Ok(made)
+}
+
+async fn update(job: &Job<'_>, noun: &str) -> Result<Physical, Failure> {
+    let named = |mut input: Value| {
+        input[name_of(noun)] = job.id().into();
+        input
+    };
+    if job.changed.contains("AssumeRolePolicyDocument") {
+        let input = named(json!({ "PolicyDocument": job.property("AssumeRolePolicyDocument") }));
+        job.call(SERVICE, "UpdateAssumeRolePolicy", input).await?;
+    }
+    if ["Description", "MaxSessionDuration"]
+        .iter()
+        .any(|name| job.changed.contains(*name))
+    {
+        let description = job.text("Description").unwrap_or_default();
+        let duration = job
+            .property("MaxSessionDuration")
+            .cloned()
+            .unwrap_or_else(|| 3_600.into());
+        let input = named(json!({ "Description": description, "MaxSessionDuration": duration }));
+        job.call(SERVICE, "UpdateRole", input).await?;
+    }
+    if job.changed.contains("PermissionsBoundary") {
+        let boundary = job.property("PermissionsBoundary");
+        let input = named(json!({ "PermissionsBoundary": boundary }));
+        match boundary {
+            Some(_) => drop(
+                job.call(SERVICE, &format!("Put{noun}PermissionsBoundary"), input)
+                    .await?,
+            ),
+            None => {
+                job.remove(SERVICE, &format!("Delete{noun}PermissionsBoundary"), input)
+                    .await?
+            }
+        }
+    }
+    grant(job, noun, job.id()).await?;
+    Ok(job.before.cloned().unwrap_or_default())
+}
+
+/// Gives an identity the policies and groups of the template, and removes those that the template
+/// no longer has. Those of other resources, such as `AWS::IAM::Policy`, stay.
+async fn grant(job: &Job<'_>, noun: &str, id: &str) -> Result<(), Failure> {
+    let name = name_of(noun);
+    // The old ones go first, because their number is limited.
+    if job.before.is_some() {
+        strip(job, noun, |property, entry| {
+            let is_entry = |item: &Value| text(item.get("PolicyName").unwrap_or(item)) == entry;
+            job.owns(property, entry) && !job.items(property).iter().any(is_entry)
+        })
+        .await?;
+    }
+    for policy in job.items("Policies") {
+        let input = json!({ &name: id, "PolicyName": policy["PolicyName"], "PolicyDocument": policy["PolicyDocument"] });
+        job.call(SERVICE, &format!("Put{noun}Policy"), input)
+            .await?;
+    }
+    for arn in job.items("ManagedPolicyArns") {
+        let input = json!({ &name: id, "PolicyArn": arn });
+        job.call(SERVICE, &format!("Attach{noun}Policy"), input)
+            .await?;
+    }
+    for group in job.items("Groups") {
+        let input = json!({ "UserName": id, "GroupName": group });
+        job.call(SERVICE, "AddUserToGroup", input).await?;
+    }
+    Ok(())
+}
+
+/// Removes the policies and groups of an identity that `is_stale` selects by property and name.
+async fn strip(
+    job: &Job<'_>,
+    noun: &str,
+    is_stale: impl Fn(&str, &str) -> bool,
+) -> Result<(), Failure> {
+    let identity = json!({ name_of(noun): job.id() });
+    // The property, the operations that list and remove, and the member that names an entry.
+    let lists = [
+        ("Policies", "List{}Policies", "Delete{}Policy", "PolicyName"),
+        (
+            "ManagedPolicyArns",
+            "ListAttached{}Policies",
+            "Detach{}Policy",
+            "PolicyArn",
+        ),
+        (
+            "Groups",
+            "ListGroupsFor{}",
+            "Remove{}FromGroup",
+            "GroupName",
+        ),
+    ];
+    for (property, list, remove, key) in lists {
+        if property == "Groups" && noun != "User" {
+            continue;
+        }
+        let response = match job
+            .call(SERVICE, &list.replace("{}", noun), identity.clone())
+            .await
+        {
+            Err(failure) if failure.is_missing() => return Ok(()),
+            response => response?,
+        };
+        for item in response.values().filter_map(Value::as_array).flatten() {
+            let entry = text(item.get(key).unwrap_or(item));
+            if is_stale(property, &entry) {
+                let mut input = identity.clone();
+                input[key] = entry.into();
+                job.remove(SERVICE, &remove.replace("{}", noun), input)
+                    .await?;
+            }
+        }
+    }
+    Ok(())
+}
+
+async fn delete(job: &Job<'_>, noun: &str) -> Result<(), Failure> {
+    strip(job, noun, |_, _| true).await?;
+    let input = json!({ name_of(noun): job.id() });
+    job.remove(SERVICE, &format!("Delete{noun}"), input).await
+}
+
+/// Returns the identities that the properties name.
+fn identities(job: &Job<'_>) -> BTreeSet<(String, String)> {
+    let mut found = BTreeSet::new();
+    for (noun, property) in IDENTITIES {
+        if let Some(Value::Array(names)) = job.property(property) {
+            found.extend(names.iter().map(|name| (noun.to_owned(), text(name))));
+        }
+    }
+    found
+}
+
+async fn put_policy(job: &Job<'_>) -> Result<Physical, Failure> {
+    let name = job.text("PolicyName").unwrap_or_default();
+    let (id, identities) = (job.label(100), identities(job));
+    let mut done = Vec::new();
+    for identity @ (noun, holder) in &identities {
+        let input = json!({ name_of(noun): holder, "PolicyName": name, "PolicyDocument": job.property("PolicyDocument") });
+        job.call(SERVICE, &format!("Put{noun}Policy"), input)
+            .await?;
+        done.push(identity);
+        job.note_handle(&id, json!({ "PolicyName": name, "Identities": done }));
+    }
+    take_back(job, &identities).await?;
+    let handle = json!({ "PolicyName": name, "Identities": identities });
+    Ok(physical(id.as_str(), json!({ "Id": id }), handle))
+}
+
+/// Returns the identities that a handle names.
+fn holders(handle: &Map<String, Value>) -> Vec<(String, String)> {
+    let all = handle.get("Identities").and_then(Value::as_array);
+    let pair = |one: &Value| (text(&one[0]), text(&one[1]));
+    all.into_iter().flatten().map(pair).collect()
+}
+
+/// Deletes the inline policies that the resource had, except those with its current name on the
+/// identities `kept`.
+async fn take_back(job: &Job<'_>, kept: &BTreeSet<(String, String)>) -> Result<(), Failure> {
+    for handle in job.before.into_iter().flat_map(Physical::handles) {
+        let name = handle.get("PolicyName").map(text);
+        for identity @ (noun, id) in &holders(handle) {
+            if name != job.text("PolicyName") || !kept.contains(identity) {
+                let input = json!({ name_of(noun): id, "PolicyName": name });
+                job.remove(SERVICE, &format!("Delete{noun}Policy"), input)
+                    .await?;
+            }
+        }
+    }
+    Ok(())
+}
+
+async fn managed_policy(job: &Job<'_>) -> Result<Physical, Failure> {
+    let name = job.name("ManagedPolicyName", 128);
+    let mut input = job.properties.clone();
+    input.insert("PolicyName".to_owned(), name.into());
+    let found = job
+        .call(SERVICE, "CreatePolicy", Value::Object(input))
+        .await?;
+    let found = found
+        .get("Policy")
+        .and_then(Value::as_object)
+        .cloned()
+        .unwrap_or_default();
+    let arn = member(&found, "Arn");
+    let identities = identities(job);
+    attach(job, &arn, &identities).await?;
+    let attributes = json!({ "PolicyArn": arn, "PolicyId": member(&found, "PolicyId"), "PolicyName": member(&found, "PolicyName"), "DefaultVersionId": member(&found, "DefaultVersionId") });
+    Ok(physical(
+        arn,
+        attributes,
+        json!({ "Identities": identities }),
+    ))
+}
+
+async fn attach(
+    job: &Job<'_>,
+    arn: &str,
+    identities: &BTreeSet<(String, String)>,
+) -> Result<(), Failure> {
+    let mut done = Vec::new();
+    job.note_handle(arn, Value::Null);
+    for identity @ (noun, id) in identities {
+        let input = json!({ name_of(noun): id, "PolicyArn": arn });
+        job.call(SERVICE, &format!("Attach{noun}Policy"), input)
+            .await?;
+        done.push(identity);
+        job.note_handle(arn, json!({ "Identities": done }));
+    }
+    Ok(())
+}
+
+async fn detach(job: &Job<'_>, kept: &BTreeSet<(String, String)>) -> Result<(), Failure> {
+    let handles = job.before.into_iter().flat_map(Physical::handles);
+    let had: BTreeSet<(String, String)> = handles.flat_map(holders).collect();
+    for (noun, id) in had.difference(kept) {
+        let input = json!({ name_of(noun): id, "PolicyArn": job.id() });
+        job.remove(SERVICE, &format!("Detach{noun}Policy"), input)
+            .await?;
+    }
+    Ok(())
+}
+
+/// Returns the versions of a managed policy that are not the default one.
+async fn old_versions(job: &Job<'_>) -> Result<Vec<Value>, Failure> {
+    let found = job
+        .call(
+            SERVICE,
+            "ListPolicyVersions",
+            json!({ "PolicyArn": job.id() }),
+        )
+        .await;
+    let found = match found {
+        Err(failure) if failure.is_missing() => return Ok(Vec::new()),
+        found => found?,
+    };
+    let versions = found
+        .get("Versions")
+        .and_then(Value::as_array)
+        .cloned()
+        .unwrap_or_default();
+    let is_old =
+        |version: &Value| version.get("IsDefaultVersion").map(text).as_deref() != Some("true");
+    Ok(versions.into_iter().filter(is_old).collect())
+}
+
+async fn new_version(job: &Job<'_>) -> Result<Physical, Failure> {
+    if job.changed.contains("PolicyDocument") {
+        // A policy has at most five versions.
+        for version in old_versions(job).await? {
+            let input = json!({ "PolicyArn": job.id(), "VersionId": version.get("VersionId") });
+            job.remove(SERVICE, "DeletePolicyVersion", input).await?;
+        }
+        let input = json!({ "PolicyArn": job.id(), "PolicyDocument": job.property("PolicyDocument"), "SetAsDefault": true });
+        job.call(SERVICE, "CreatePolicyVersion", input).await?;
+    }
+    let identities = identities(job);
+    attach(job, job.id(), &identities).await?;
+    detach(job, &identities).await?;
+    let mut made = job.before.cloned().unwrap_or_default();
+    made.handle
+        .insert("Identities".to_owned(), json!(identities));
+    Ok(made)
+}
+
+async fn delete_managed(job: &Job<'_>) -> Result<(), Failure> {
+    detach(job, &BTreeSet::new()).await?;
+    for version in old_versions(job).await? {
+        let input = json!({ "PolicyArn": job.id(), "VersionId": version.get("VersionId") });
+        job.remove(SERVICE, "DeletePolicyVersion", input).await?;
+    }
+    job.remove(SERVICE, "DeletePolicy", json!({ "PolicyArn": job.id() }))
+        .await
+}
+
+async fn linked_role(job: &Job<'_>) -> Result<Physical, Failure> {
+    let input = Value::Object(job.properties.clone());
+    let answer = job.call(SERVICE, "CreateServiceLinkedRole", input).await?;
+    let role = answer.get("Role").and_then(Value::as_object).cloned();
+    let name = member(&role.unwrap_or_default(), "RoleName");
+    Ok(physical(
+        name.clone(),
+        json!({ "RoleName": name }),
+        Value::Null,
+    ))
+}
+
+async fn access_key(job: &Job<'_>) -> Result<Physical, Failure> {
+    let user = job.text("UserName");
+    let found = job
+        .call(SERVICE, "CreateAccessKey", json!({ "UserName": user }))
+        .await?;
+    let found = found
+        .get("AccessKey")
+        .and_then(Value::as_object)
+        .cloned()
+        .unwrap_or_default();
+    let made = physical(
+        member(&found, "AccessKeyId"),
+        json!({ "SecretAccessKey": member(&found, "SecretAccessKey") }),
+        json!({ "UserName": user }),
+    );
+    if job.text("Status").as_deref() == Some("Inactive") {
+        job.note(&made);
+        let input = json!({ "UserName": user, "AccessKeyId": made.id, "Status": "Inactive" });
+        job.call(SERVICE, "UpdateAccessKey", input).await?;
+    }
+    Ok(made)
+}

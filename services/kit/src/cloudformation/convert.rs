@@ -1,0 +1,81 @@
+//! The conversion of a template's properties to the members of an operation. The model of the service
+//! decides about names and types.
+
+use hearth_aws_protocol::shape::{Kind, Shape};
+use serde_json::{Map, Value};
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
+
+use super::{boolean, text};
+
+/// Returns a value in the form of a shape. Members that the shape does not have are left out.
+pub(super) fn to_shape(value: Value, shape: &Shape) -> Value {
+    match &shape.kind {
+        Kind::Structure { members } => {
+            let Value::Object(given) = value else {
+                return value;
+            };
+            let mut out = Map::new();
+            for (name, value) in given {
+                let mut known = members.iter();
+                let known = known.find(|member| member.name.eq_ignore_ascii_case(&name));
+                if let Some(member) = known.filter(|_| !value.is_null()) {
+                    out.insert(member.name.to_owned(), to_shape(value, member.shape));
+                }
+            }
+            Value::Object(out)
+        }
+        Kind::List { member, .. } => match value {
+            Value::Array(items) => items
+                .into_iter()
+                .map(|item| to_shape(item, member))
+                .collect(),
+            one => Value::Array(vec![to_shape(one, member)]),
+        },
+        Kind::Map { value: item, .. } => match value {
+            Value::Object(members) => {
+                let members = members.into_iter();
+                members
+                    .map(|(name, value)| (name, to_shape(value, item)))
+                    .collect()
+            }
+            // Tags are lists in templates, and maps in some services.
+            Value::Array(pairs) => {
+                let pair = |pair: Value| {
+                    let key = pair.get("Key").map(text)?;
+                    Some((
+                        key,
+                        to_shape(pair.get("Value").cloned().unwrap_or_default(), item),
+                    ))
+                };
+                pairs.into_iter().filter_map(pair).collect()
+            }
+            other => other,
+        },
+        // Policies and other documents are texts in the services.
+        Kind::String { .. } | Kind::Blob { .. } => Value::String(text(&value)),
+        Kind::Integer { .. } | Kind::Long { .. } | Kind::Double { .. } | Kind::Timestamp => {
+            let parsed = value
+                .as_str()
+                .and_then(|text| hearth_core::json::from_str(text.trim()).ok());
+            let date = value
+                .as_str()
+                .filter(|_| matches!(shape.kind, Kind::Timestamp));
+            let date = date.and_then(|text| OffsetDateTime::parse(text, &Rfc3339).ok());
+            let seconds = date.map(|date| date.unix_timestamp().into());
+            parsed.filter(Value::is_number).or(seconds).unwrap_or(value)
+        }
+        Kind::Boolean => boolean(&value).map_or(value, Value::Bool),
+    }
+}
+
+/// Returns the value that clears a member in an update. Numbers and enums have none.
+pub(super) fn empty(shape: &Shape) -> Option<Value> {
+    match &shape.kind {
+        Kind::Structure { .. } | Kind::Map { .. } => Some(Map::new().into()),
+        Kind::List { .. } => Some(Value::Array(Vec::new())),
+        Kind::String { values: [], .. } => Some("".into()),
+        Kind::Boolean => Some(false.into()),
+        _ => None,
+    }
+}

@@ -1,0 +1,393 @@
+//! One change of a resource: the facts for it, and the calls to its service.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, PoisonError};
+
+use crate::{Context, Failure};
+use serde_json::{Map, Value, json};
+
+use super::Physical;
+use super::reading::member_of;
+use super::text;
+use super::{convert, get_s3, names};
+
+/// The facts about a stack that its resources need.
+#[derive(Clone, Debug, Default)]
+pub struct StackFacts {
+    /// The ARN of the stack.
+    pub id: String,
+    /// The name of the stack.
+    pub name: String,
+    /// The tags of the stack, which its resources get too.
+    pub tags: BTreeMap<String, String>,
+    /// The topics that get the events of the stack.
+    pub notification_arns: Vec<String>,
+    /// The id of the running operation.
+    pub operation_id: String,
+    /// Whether the stack returns to its previous template.
+    pub is_rollback: bool,
+    /// The lock of steps that read, modify and write a document that several resources share.
+    pub lock: Arc<futures::lock::Mutex<()>>,
+}
+
+/// A change of a resource.
+#[derive(Debug)]
+pub struct Job<'a> {
+    /// The context of the caller, or of the role of the stack.
+    pub cx: &'a Context,
+    /// The stack of the resource.
+    pub stack: &'a StackFacts,
+    /// The name of the resource in the template.
+    pub logical_id: &'a str,
+    /// The type as the template names it.
+    pub kind: &'a str,
+    /// The text that names and ids are derived from.
+    pub token: &'a str,
+    /// The properties with references to secrets, as documents may have them.
+    pub given: Map<String, Value>,
+    /// The desired state: the properties with the secrets themselves, and the defaults of the
+    /// removed ones.
+    pub properties: Map<String, Value>,
+    /// The names of the properties that changed.
+    pub changed: BTreeSet<String>,
+    /// The physical resource that is changed or deleted.
+    pub before: Option<&'a Physical>,
+    /// Whether a gateway that died may have made the resource, with the name of the template.
+    pub may_exist: bool,
+    /// The resource as far as it is made. It is deleted if a later call fails.
+    pub begun: Mutex<Option<Physical>>,
+}
+
+impl Job<'_> {
+    /// Notes that the resource exists, before the calls that complete it.
+    pub fn note(&self, made: &Physical) {
+        *self.begun.lock().unwrap_or_else(PoisonError::into_inner) = Some(made.clone());
+    }
+
+    /// Returns the resource as far as it is made.
+    pub fn take_begun(&self) -> Option<Physical> {
+        self.begun
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .take()
+    }
+
+    /// Returns a property as text.
+    pub fn text(&self, name: &str) -> Option<String> {
+        self.properties
+            .get(name)
+            .map(text)
+            .filter(|text| !text.is_empty())
+    }
+
+    /// Returns a property.
+    pub fn property(&self, name: &str) -> Option<&Value> {
+        self.properties.get(name).filter(|value| !value.is_null())
+    }
+
+    /// Returns the items of a property that is a list.
+    pub fn items(&self, name: &str) -> &[Value] {
+        let items = self.property(name).and_then(Value::as_array);
+        items.map_or(&[], Vec::as_slice)
+    }
+
+    /// Returns the physical id of a resource that has none in its service.
+    pub fn label(&self, max: usize) -> String {
+        self.before
+            .map_or_else(|| self.name("", max), |before| before.id.clone())
+    }
+
+    /// Returns the name of the resource: the given one, or one that is made of the stack's.
+    pub fn name(&self, property: &str, max: usize) -> String {
+        let made = || names::physical(&self.stack.name, self.logical_id, self.token, max);
+        self.text(property).unwrap_or_else(made)
+    }
+
+    /// Returns the physical id, or for a new resource the same as [`Self::name`].
+    pub fn id_or_name(&self, property: &str, max: usize) -> String {
+        self.before
+            .map_or_else(|| self.name(property, max), |before| before.id.clone())
+    }
+
+    /// Returns the members that an earlier change kept for later calls, as the input of an operation.
+    pub fn place(&self) -> Value {
+        Value::Object(
+            self.before
+                .map(|before| before.handle.clone())
+                .unwrap_or_default(),
+        )
+    }
+
+    /// Whether a resource with this name is the stack's own one, which an earlier attempt made.
+    pub fn is_own(&self, property: &str) -> bool {
+        let begun = self.begun.lock().unwrap_or_else(PoisonError::into_inner);
+        self.may_exist || begun.is_some() || self.text(property).is_none()
+    }
+
+    /// Returns the physical resource, for updates that need no call of their own.
+    pub fn unchanged(&self) -> std::future::Ready<Result<Physical, Failure>> {
+        std::future::ready(Ok(self.before.cloned().unwrap_or_default()))
+    }
+
+    /// Returns the physical id.
+    pub fn id(&self) -> &str {
+        self.before.map_or("", |before| before.id.as_str())
+    }
+
+    /// Returns a member that an earlier change kept for later calls.
+    pub fn handle(&self, name: &str) -> Value {
+        let handle = self.before.and_then(|before| before.handle.get(name));
+        handle.cloned().unwrap_or_default()
+    }
+
+    /// Returns the items of a list in the handle, and in those of the updates that have failed since.
+    pub fn handle_items(&self, name: &str) -> Vec<Value> {
+        let handles = self.before.into_iter().flat_map(Physical::handles);
+        let lists = handles.filter_map(|handle| handle.get(name)?.as_array());
+        lists.flatten().cloned().collect()
+    }
+
+    /// Records the handle that the resource is about to get, so that a rollback can undo the calls.
+    pub fn note_handle(&self, id: &str, handle: Value) {
+        self.note(&physical(id, Value::Null, handle));
+    }
+
+    /// Whether the template no longer has a property, and the type has no default for it.
+    pub fn is_removed(&self, property: &str) -> bool {
+        self.changed.contains(property) && self.property(property).is_none()
+    }
+
+    /// Whether a property must be set: it has changed, or a new resource has it.
+    pub fn is_due(&self, property: &str) -> bool {
+        self.changed.contains(property)
+            || self.before.is_none() && self.property(property).is_some()
+    }
+
+    /// Whether an update may remove an entry of a list that others add to as well.
+    pub fn owns(&self, property: &str, entry: &str) -> bool {
+        let entries = self.before.and_then(|before| before.entries.as_ref());
+        let has = |names: &BTreeSet<String>| names.contains(entry);
+        self.changed.contains(property)
+            && entries.is_none_or(|entries| entries.get(property).is_some_and(has))
+    }
+
+    /// Returns the tags of the resource and of the stack.
+    pub fn tags(&self) -> BTreeMap<String, String> {
+        let mut tags = self.stack.tags.clone();
+        match self.property("Tags") {
+            Some(Value::Object(own)) => {
+                tags.extend(own.iter().map(|(key, value)| (key.clone(), text(value))));
+            }
+            Some(Value::Array(own)) => {
+                let member = |tag: &Value, name: &str| tag.get(name).map(text).unwrap_or_default();
+                tags.extend(
+                    own.iter()
+                        .map(|tag| (member(tag, "Key"), member(tag, "Value"))),
+                );
+            }
+            _ => {}
+        }
+        tags
+    }
+
+    /// Returns the tags by which CloudFormation marks a resource. Most services refuse tags of clients
+    /// that begin with `aws:`.
+    pub fn own_tags(&self) -> [(String, String); 3] {
+        let tags = [
+            ("logical-id", self.logical_id),
+            ("stack-id", self.stack.id.as_str()),
+            ("stack-name", self.stack.name.as_str()),
+        ];
+        tags.map(|(name, value)| (format!("aws:cloudformation:{name}"), value.to_owned()))
+    }
+
+    /// Returns the tags as a map, or null without tags: some services refuse an empty map.
+    pub fn tag_map(&self) -> Value {
+        let tags = self.tags();
+        if tags.is_empty() {
+            Value::Null
+        } else {
+            json!(tags)
+        }
+    }
+
+    /// Returns the tags as a list of keys and values, or null without tags.
+    pub fn tag_list(&self) -> Value {
+        let tags = self.tags();
+        if tags.is_empty() {
+            return Value::Null;
+        }
+        let tags = tags.into_iter();
+        tags.map(|(key, value)| json!({ "Key": key, "Value": value }))
+            .collect()
+    }
+
+    /// Calls an operation. Names and types of the members are adapted to the operation's model:
+    /// templates write numbers as texts, and all names with a capital letter.
+    ///
+    /// # Errors
+    /// Those of the operation.
+    pub async fn call(
+        &self,
+        service: &str,
+        operation: &str,
+        input: Value,
+    ) -> Result<Map<String, Value>, Failure> {
+        call(self.cx, service, operation, input).await
+    }
+
+    /// Calls an operation that keeps the members which it does not get. Each removed property that is
+    /// a member of the operation is sent with its empty value.
+    ///
+    /// # Errors
+    /// Those of the operation, or a removed property has neither a default nor an empty value.
+    pub async fn update(
+        &self,
+        service: &str,
+        operation: &str,
+        mut input: Map<String, Value>,
+    ) -> Result<Map<String, Value>, Failure> {
+        let known = self.cx.platform.operation(service, operation);
+        let shape = known.and_then(|operation| operation.input);
+        for name in self.changed.iter().filter(|name| self.is_removed(name)) {
+            let member = shape.and_then(|shape| member_of(shape, name));
+            let is_missing = input.get(name).is_none_or(Value::is_null) && name != "Tags";
+            if let Some(member) = member.filter(|_| is_missing) {
+                let empty = convert::empty(member).ok_or_else(|| {
+                    let text = format!("{name} cannot be removed from an existing resource.");
+                    Failure::new("InvalidRequest", text, 400)
+                })?;
+                input.insert(name.clone(), empty);
+            }
+        }
+        self.call(service, operation, input.into()).await
+    }
+
+    /// Calls an operation, and returns the member of its response at a JSON pointer.
+    ///
+    /// # Errors
+    /// Those of the operation, and "not found" if the response lacks the member.
+    pub async fn fetch(
+        &self,
+        service: &str,
+        operation: &str,
+        input: Value,
+        pointer: &str,
+    ) -> Result<Value, Failure> {
+        let mut response = Value::Object(self.call(service, operation, input).await?);
+        let found = response.pointer_mut(pointer).map(Value::take);
+        self.found(found.filter(|value| !value.is_null()))
+    }
+
+    /// Does the same as [`Self::fetch`] for a setting that a resource may lack, which is then null.
+    ///
+    /// # Errors
+    /// Those of the operation.
+    pub async fn fetch_optional(
+        &self,
+        service: &str,
+        operation: &str,
+        input: Value,
+        pointer: &str,
+    ) -> Result<Value, Failure> {
+        match self.fetch(service, operation, input, pointer).await {
+            Err(failure) if failure.is_missing() => Ok(Value::Null),
+            result => result,
+        }
+    }
+
+    /// Returns the result of a search for the resource.
+    ///
+    /// # Errors
+    /// "Not found" for `None`.
+    pub fn found<T>(&self, resource: Option<T>) -> Result<T, Failure> {
+        let text = || format!("The resource {} does not exist.", self.logical_id);
+        resource.ok_or_else(|| Failure::new("NotFound", text(), 404))
+    }
+
+    /// Returns the text of a document that is in the property `Body`, or in the object that
+    /// `BodyS3Location` names.
+    ///
+    /// # Errors
+    /// The object cannot be read.
+    pub async fn body(&self) -> Result<Option<String>, Failure> {
+        let Some(place) = self.property("BodyS3Location") else {
+            return Ok(self.property("Body").map(text));
+        };
+        let mut path = format!("/{}/{}", text(&place["Bucket"]), text(&place["Key"]));
+        if let Some(version) = place["Version"].as_str().filter(|id| !id.is_empty()) {
+            path += &format!("?versionId={version}");
+        }
+        get_s3(self.cx, &path).await.map(Some)
+    }
+
+    /// Calls an operation that deletes something. Nothing to delete is no failure.
+    ///
+    /// # Errors
+    /// Those of the operation.
+    pub async fn remove(
+        &self,
+        service: &str,
+        operation: &str,
+        input: Value,
+    ) -> Result<(), Failure> {
+        match self.call(service, operation, input).await {
+            Err(failure) if !failure.is_missing() => Err(failure),
+            _ => Ok(()),
+        }
+    }
+}
+
+/// Calls an operation with an input in the form of a template ([`Job::call`]).
+///
+/// # Errors
+/// Those of the operation.
+pub async fn call(
+    cx: &Context,
+    service: &str,
+    operation: &str,
+    input: Value,
+) -> Result<Map<String, Value>, Failure> {
+    let input = shaped(cx, service, operation, input);
+    cx.call(service, operation, input).await
+}
+
+/// Converts an input in the form of a template to that of an operation.
+pub fn shaped(cx: &Context, service: &str, operation: &str, input: Value) -> Value {
+    let known = cx.platform.operation(service, operation);
+    match known.and_then(|operation| operation.input) {
+        Some(shape) => convert::to_shape(input, shape),
+        None => input,
+    }
+}
+
+/// Returns a member of an answer as text. Its name may have a small first letter.
+pub fn member(answer: &Map<String, Value>, name: &str) -> String {
+    let mut found = answer
+        .iter()
+        .filter(|(known, _)| known.eq_ignore_ascii_case(name));
+    found
+        .next()
+        .map(|(_, value)| text(value))
+        .unwrap_or_default()
+}
+
+/// Makes the record of a physical resource.
+pub fn physical(id: impl Into<String>, attributes: Value, handle: Value) -> Physical {
+    let members = |value: Value| match value {
+        Value::Object(members) => members,
+        _ => Map::new(),
+    };
+    Physical {
+        id: id.into(),
+        attributes: members(attributes),
+        handle: members(handle),
+        ..Physical::default()
+    }
+}
+
+/// Returns the error about a name that another resource has.
+pub fn name_conflict(kind: &str, name: &str) -> Failure {
+    let text = format!("Resource of type '{kind}' with identifier '{name}' already exists.");
+    Failure::new("AlreadyExists", text, 400)
+}

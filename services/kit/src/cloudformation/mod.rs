@@ -1,0 +1,228 @@
+//! The resource types of CloudFormation, as their services define them.
+//!
+//! A service has a [`Provider`] in its module `cloudformation`, and adds it to its table with
+//! [`Service::providing`](crate::Service::providing). CloudFormation and the Cloud Control API find
+//! all types there.
+//!
+//! - **Desired state.** AWS's [`Schema`] validates the properties, gives removed ones their defaults,
+//!   and decides about replacement. `cargo xtask models` writes a service's `resource-schemas.json`.
+//!   Its `resource-rules.json` is written by hand, and has the facts that the schemas lack.
+//! - **Read.** A [`Reading`] or a [`Reader`] returns the properties as the service has them, and
+//!   [`compare`] finds the differences.
+//! - **Reconcile.** The functions of a [`Type`] get a [`Job`], and call the service's operations.
+
+mod convert;
+mod difference;
+mod job;
+mod names;
+mod physical;
+mod reading;
+mod rows;
+mod rules;
+mod s3;
+mod schema;
+mod tags;
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::pin::Pin;
+use std::sync::OnceLock;
+
+use serde_json::Value;
+
+pub use self::difference::{Difference, compare, is_equivalent};
+pub use self::job::{Job, StackFacts, call, member, name_conflict, physical, shaped};
+pub use self::physical::{Entries, PREDECESSOR, Physical};
+pub use self::reading::{Reading, ResourceState, document, is_filled};
+pub use self::rows::Row;
+pub use self::rules::{Digests, Rules};
+pub use self::s3::{get_s3, send_s3, xml_element, xml_text};
+pub use self::schema::Schema;
+pub use self::tags::{TagFormat, TagOperations, TagTarget, reconcile_tags};
+use crate::Failure;
+
+/// The type of custom resources. All names that begin with `Custom::` stand for it.
+pub const CUSTOM_RESOURCE: &str = "AWS::CloudFormation::CustomResource";
+
+/// A running call about a resource.
+pub type ResourceFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, Failure>> + Send + 'a>>;
+
+/// A function that returns an object with properties of the job's resource, beyond those of the
+/// type's [`Reading`]. Their names may differ in case from those of templates. It fails with a
+/// "not found" error if the resource does not exist.
+pub type Reader = for<'a> fn(&'a Job<'a>) -> ResourceFuture<'a, Value>;
+
+/// A function that returns the place of a resource's tags. `None`: its type has no operations for them.
+pub type FindTags = fn(&Job<'_>, &Physical) -> Option<TagTarget>;
+
+/// The functions that create, update and delete the resources of a type.
+#[derive(Clone, Copy, Debug)]
+pub struct Type {
+    /// The name in templates, such as `AWS::SQS::Queue`.
+    pub name: &'static str,
+    /// The attributes for `Fn::GetAtt`. `*`: any.
+    pub attributes: &'static [&'static str],
+    /// Creates a resource with the desired state of the job.
+    pub create: for<'a> fn(&'a Job<'a>) -> ResourceFuture<'a, Physical>,
+    /// Reconciles a resource with the desired state of the job. The changed properties may be in
+    /// any state, because a rollback also follows an update that failed halfway.
+    pub update: for<'a> fn(&'a Job<'a>) -> ResourceFuture<'a, Physical>,
+    /// Deletes the physical resource of the job. A missing one is no failure.
+    pub delete: for<'a> fn(&'a Job<'a>) -> ResourceFuture<'a, ()>,
+}
+
+/// A type with everything that its provider knows about it.
+#[derive(Debug)]
+pub struct ResourceType {
+    /// The name in templates.
+    pub name: &'static str,
+    /// The functions that change resources.
+    pub handlers: Type,
+    /// AWS's schema.
+    pub schema: Schema,
+    /// The facts that the schema lacks.
+    pub rules: Rules,
+    reading: Option<&'static Reading>,
+    reader: Option<Reader>,
+    tags: FindTags,
+}
+
+impl ResourceType {
+    /// Whether the type has an attribute. All properties are attributes too.
+    pub fn has(&self, attribute: &str) -> bool {
+        self.handlers.attributes.contains(&"*")
+            || self.handlers.attributes.contains(&attribute)
+            || self.schema.properties.contains_key(attribute)
+    }
+}
+
+/// The resource types of one service.
+pub struct Provider {
+    types: &'static [&'static [Type]],
+    schemas: &'static str,
+    rules: &'static str,
+    readings: &'static [Reading],
+    readers: &'static [(&'static str, Reader)],
+    tags: FindTags,
+    parsed: OnceLock<Vec<ResourceType>>,
+}
+
+impl fmt::Debug for Provider {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_list().entries(self.names()).finish()
+    }
+}
+
+impl Provider {
+    /// Creates a provider from the JSON of its schemas and of its rules, both by the name of the type.
+    pub const fn new(
+        types: &'static [&'static [Type]],
+        schemas: &'static str,
+        rules: &'static str,
+    ) -> Self {
+        Self {
+            types,
+            schemas,
+            rules,
+            readings: &[],
+            readers: &[],
+            tags: |_, _| None,
+            parsed: OnceLock::new(),
+        }
+    }
+
+    /// Sets the operations that read and list resources by their identifiers. These types can be
+    /// imported, and the Cloud Control API has them.
+    #[must_use]
+    pub const fn with_readings(mut self, readings: &'static [Reading]) -> Self {
+        self.readings = readings;
+        self
+    }
+
+    /// Sets the functions that read the resources of stacks, by the name of the type.
+    #[must_use]
+    pub const fn with_readers(mut self, readers: &'static [(&'static str, Reader)]) -> Self {
+        self.readers = readers;
+        self
+    }
+
+    /// Sets the function that finds the tags of a resource.
+    #[must_use]
+    pub const fn with_tags(mut self, tags: FindTags) -> Self {
+        self.tags = tags;
+        self
+    }
+
+    fn names(&self) -> impl Iterator<Item = &'static str> {
+        self.types.iter().copied().flatten().map(|one| one.name)
+    }
+
+    /// Returns the types. The files are parsed at the first call.
+    fn types(&self) -> &[ResourceType] {
+        const EMBEDDED: &str = "the file is part of the crate: a test of the gateway reads it";
+        self.parsed.get_or_init(|| {
+            let mut schemas: BTreeMap<String, Schema> =
+                serde_json::from_str(self.schemas).expect(EMBEDDED);
+            let mut rules: BTreeMap<String, Rules> =
+                serde_json::from_str(self.rules).expect(EMBEDDED);
+            let resolve = |one: &Type| {
+                let reader = self.readers.iter().find(|(name, _)| *name == one.name);
+                ResourceType {
+                    name: one.name,
+                    handlers: *one,
+                    schema: schemas.remove(one.name).unwrap_or_default(),
+                    rules: rules.remove(one.name).unwrap_or_default(),
+                    reading: self.readings.iter().find(|known| known.kind == one.name),
+                    reader: reader.map(|(_, reader)| *reader),
+                    tags: self.tags,
+                }
+            };
+            self.types.iter().copied().flatten().map(resolve).collect()
+        })
+    }
+}
+
+/// The resource types of all services, by name.
+#[derive(Debug, Default)]
+pub struct ResourceTypes(BTreeMap<&'static str, &'static Provider>);
+
+impl ResourceTypes {
+    /// Collects the types of some providers.
+    pub fn new(providers: impl IntoIterator<Item = &'static Provider>) -> Self {
+        let named =
+            |provider: &'static Provider| provider.names().map(move |name| (name, provider));
+        Self(providers.into_iter().flat_map(named).collect())
+    }
+
+    /// Returns a type. All names that begin with `Custom::` are custom resources.
+    pub fn get(&self, name: &str) -> Option<&'static ResourceType> {
+        let is_custom = name.starts_with("Custom::");
+        let name = if is_custom { CUSTOM_RESOURCE } else { name };
+        let provider: &'static Provider = self.0.get(name)?;
+        provider.types().iter().find(|one| one.name == name)
+    }
+
+    /// Returns the names of all types, sorted.
+    pub fn names(&self) -> impl Iterator<Item = &'static str> + '_ {
+        self.0.keys().copied()
+    }
+}
+
+/// Returns a value as text. Null is empty.
+pub fn text(value: &Value) -> String {
+    match value {
+        Value::String(text) => text.clone(),
+        Value::Null => String::new(),
+        other => other.to_string(),
+    }
+}
+
+/// Returns a boolean, which templates may write as a string.
+pub fn boolean(value: &Value) -> Option<bool> {
+    text(value).to_ascii_lowercase().parse().ok()
+}
+
+/// Returns the items of a list. Other values have none.
+pub fn items(list: &Value) -> impl Iterator<Item = &Value> {
+    list.as_array().into_iter().flatten()
+}

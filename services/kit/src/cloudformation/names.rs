@@ -1,0 +1,42 @@
+//! The names that CloudFormation gives to resources without one: `stack-Logical-1A2B3C4D5E6F`.
+
+use sha2::{Digest as _, Sha256};
+
+/// The characters of the random part.
+const LETTERS: &[u8; 36] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789";
+const RANDOM_LENGTH: usize = 12;
+
+/// Returns a name with at most `max` characters. The same token gives the same name, so that a step
+/// that is repeated does not make a second resource.
+pub(super) fn physical(stack: &str, logical: &str, token: &str, max: usize) -> String {
+    let digest = Sha256::digest(token.as_bytes());
+    let random = digest.iter().take(RANDOM_LENGTH);
+    let random: String = random
+        .map(|byte| char::from(LETTERS[usize::from(*byte) % LETTERS.len()]))
+        .collect();
+    let room = max.saturating_sub(RANDOM_LENGTH + 2);
+    // Both names keep a part of their beginning.
+    let of_logical = logical
+        .len()
+        .min(room.saturating_sub(stack.len().min(room / 2)));
+    let of_stack = stack.len().min(room - of_logical);
+    format!("{}-{}-{random}", &stack[..of_stack], &logical[..of_logical])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_are_repeatable_and_fit() {
+        let name = physical("my-stack", "Function", "t1", 64);
+        assert!(
+            name.starts_with("my-stack-Function-") && name.len() == 30,
+            "{name}"
+        );
+        assert_eq!(name, physical("my-stack", "Function", "t1", 64));
+        assert_ne!(name, physical("my-stack", "Function", "t2", 64));
+        let long = physical(&"s".repeat(100), &"L".repeat(100), "t", 64);
+        assert!(long.len() <= 64 && long.contains("s-L"), "{long}");
+    }
+}

@@ -1,0 +1,78 @@
+//! The record that a stack keeps of a resource.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+
+/// The digest of a property whose state in the service is not known. It equals no real digest.
+const UNKNOWN: &str = "?";
+/// The member of a handle with the id of the resource whose settings this one has overwritten.
+pub const PREDECESSOR: &str = "Predecessor";
+/// The most failed updates in a row that a record remembers.
+const ATTEMPTS_MAX: usize = 4;
+
+/// The names of the entries of shared lists, by property.
+pub type Entries = BTreeMap<String, BTreeSet<String>>;
+
+/// A resource as its service has it.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Physical {
+    /// The value of `Ref`.
+    pub id: String,
+    /// The values of `Fn::GetAtt`.
+    #[serde(default, skip_serializing_if = "Map::is_empty")]
+    pub attributes: Map<String, Value>,
+    /// The members that later calls to the service need.
+    #[serde(default, skip_serializing_if = "Map::is_empty")]
+    pub handle: Map<String, Value>,
+    /// The digest of each property, to find changes.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub digests: BTreeMap<String, String>,
+    /// The entries that the stack has set in the lists that others add to as well, such as tags.
+    /// `None`: the record does not know them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub entries: Option<Entries>,
+    /// The handles of the updates that have failed since the last complete one.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub attempts: Vec<Map<String, Value>>,
+}
+
+impl Physical {
+    /// Returns an attribute as text.
+    pub fn attribute(&self, name: &str) -> String {
+        self.attributes
+            .get(name)
+            .map(super::text)
+            .unwrap_or_default()
+    }
+
+    /// Records that the state of some properties is unknown, so that the next update sets them.
+    pub fn invalidate(&mut self, properties: impl IntoIterator<Item = String>) {
+        let unknown = properties.into_iter();
+        self.digests
+            .extend(unknown.map(|name| (name, UNKNOWN.to_owned())));
+    }
+
+    /// Records entries that an update is about to add.
+    pub fn add_entries(&mut self, added: Entries) {
+        if let Some(entries) = &mut self.entries {
+            for (property, names) in added {
+                entries.entry(property).or_default().extend(names);
+            }
+        }
+    }
+
+    /// Records the handle of an update that failed.
+    pub fn add_attempt(&mut self, handle: Map<String, Value>) {
+        if self.attempts.len() == ATTEMPTS_MAX {
+            self.attempts.remove(0);
+        }
+        self.attempts.push(handle);
+    }
+
+    /// Returns the handle of the last complete change, then those of the failed updates.
+    pub fn handles(&self) -> impl Iterator<Item = &Map<String, Value>> {
+        std::iter::once(&self.handle).chain(&self.attempts)
+    }
+}

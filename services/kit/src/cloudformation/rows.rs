@@ -1,0 +1,112 @@
+//! Types that follow one rule: an operation makes the resource and answers with its id, and other
+//! operations take the properties again, with the ids.
+
+use serde_json::{Map, Value};
+
+use super::Job;
+use super::Physical;
+use super::job::{member, physical};
+use crate::Failure;
+
+/// A type whose operations have the noun of the resource in their names: `CreateRoute`,
+/// `UpdateRoute`, `DeleteRoute`.
+#[derive(Clone, Copy, Debug)]
+pub struct Row {
+    /// The name of the service in credential scopes.
+    pub service: &'static str,
+    /// The noun: `Route`.
+    pub noun: &'static str,
+    /// The member of later calls that is the id: `RouteId`.
+    pub id: &'static str,
+    /// The member of the first answer that is the id. It may be nested: `Model.Id`.
+    pub answer: &'static str,
+    /// The properties that lead to the resource: `ApiId`.
+    pub path: &'static [&'static str],
+}
+
+impl Row {
+    /// Makes the resource.
+    ///
+    /// # Errors
+    /// Those of the operation.
+    pub async fn create(&self, job: &Job<'_>) -> Result<Physical, Failure> {
+        self.create_of(job, job.properties.clone()).await
+    }
+
+    /// Makes the resource with other properties than the template's.
+    ///
+    /// # Errors
+    /// Those of the operation.
+    pub async fn create_of(
+        &self,
+        job: &Job<'_>,
+        mut input: Map<String, Value>,
+    ) -> Result<Physical, Failure> {
+        let operation = format!("Create{}", self.noun);
+        input.insert("Tags".to_owned(), job.tag_map());
+        let input = Value::Object(input);
+        let answer = job.call(self.service, &operation, input).await?;
+        Ok(self.made(job, &answer))
+    }
+
+    /// Changes the resource.
+    ///
+    /// # Errors
+    /// Those of the operation.
+    pub async fn update(&self, job: &Job<'_>) -> Result<Physical, Failure> {
+        let operation = format!("Update{}", self.noun);
+        let mut input = job.properties.clone();
+        input.insert(self.id.to_owned(), job.id().into());
+        job.update(self.service, &operation, input).await?;
+        Ok(job.before.cloned().unwrap_or_default())
+    }
+
+    /// Deletes the resource.
+    ///
+    /// # Errors
+    /// Those of the operation.
+    pub async fn delete(&self, job: &Job<'_>) -> Result<(), Failure> {
+        let operation = format!("Delete{}", self.noun);
+        job.remove(self.service, &operation, job.place()).await
+    }
+
+    fn made(&self, job: &Job<'_>, answer: &Map<String, Value>) -> Physical {
+        let (outer, inner) = self.answer.split_once('.').unwrap_or(("", self.answer));
+        let nested = answer.get(outer).and_then(Value::as_object);
+        let answer = nested.unwrap_or(answer);
+        let id = member(answer, inner);
+        let path = self.path.iter();
+        let path = path.map(|name| {
+            (
+                (*name).to_owned(),
+                job.text(name).unwrap_or_default().into(),
+            )
+        });
+        let mut handle: Map<String, Value> = path.collect();
+        handle.insert(self.id.to_owned(), id.as_str().into());
+        let mut attributes = handle.clone();
+        attributes.extend(answer.iter().filter(|(_, value)| !value.is_object()).map(
+            |(name, value)| {
+                let mut letters = name.chars();
+                let first = letters.next().map(|first| first.to_ascii_uppercase());
+                (first.into_iter().chain(letters).collect(), value.clone())
+            },
+        ));
+        physical(id, Value::Object(attributes), Value::Object(handle))
+    }
+}
+
+/// Builds the [`Type`](crate::cloudformation::Type) of a [`Row`]: name, row, attributes.
+#[macro_export]
+macro_rules! row_type {
+    ($name:literal, $row:expr, $attributes:expr) => {{
+        const ROW: $crate::cloudformation::Row = $row;
+        $crate::cloudformation::Type {
+            name: $name,
+            attributes: &$attributes,
+            create: |job| Box::pin(ROW.create(job)),
+            update: |job| Box::pin(ROW.update(job)),
+            delete: |job| Box::pin(ROW.delete(job)),
+        }
+    }};
+}

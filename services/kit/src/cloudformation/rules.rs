@@ -1,0 +1,271 @@
+//! The desired state of a resource, and the effect of a changed property. AWS's schema of the type
+//! decides. `resource-rules.json` has the facts that the schemas lack, such as most default values.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::Failure;
+use serde::Deserialize;
+use serde_json::{Map, Value};
+use sha2::{Digest as _, Sha256};
+
+use super::reading::is_filled;
+use super::schema::{Schema, conform, extraneous};
+use super::text;
+use super::{CUSTOM_RESOURCE, ResourceType};
+
+/// The digest of each property, by name. The keys of nested create-only properties begin with `/`.
+pub type Digests = BTreeMap<String, String>;
+
+/// The facts about a type that its schema lacks.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Rules {
+    /// The values that removed properties return to, where that is not the empty value.
+    defaults: Map<String, Value>,
+    /// The properties besides the create-only ones whose change needs a new resource.
+    replacing: Vec<String>,
+    /// The properties that need a new resource only if they are added or removed.
+    replacing_on_presence: Vec<String>,
+    /// The conditional create-only properties that the type's update handles.
+    in_place: Vec<String>,
+    /// The properties whose change fails the update.
+    immutable: Vec<String>,
+    /// The properties that identify a resource together with those of the schema's identifier.
+    pub(super) scope: Vec<String>,
+    /// The properties that restrict access or protect data, and that Hearth cannot enforce.
+    unsupported: Vec<String>,
+    /// The properties that have no effect in Hearth. The event about the resource names them.
+    pub(super) ignored: Vec<String>,
+    /// The properties besides the write-only ones that the service does not report. A dot leads to a
+    /// nested one.
+    pub(super) unreported: Vec<String>,
+    /// Whether the service would overwrite an existing resource of the same name, so that a stack
+    /// must check that there is none.
+    pub is_exclusive: bool,
+    /// Whether the physical id is only a label, and the handle names the resources that are changed.
+    pub is_attachment: bool,
+}
+
+/// Returns the digest of a string.
+fn digest(text: &str) -> String {
+    hex::encode(&Sha256::digest(text.as_bytes())[..8])
+}
+
+/// Returns a digest for which numbers and booleans equal their texts, which parameters give.
+fn loose_digest(value: &Value) -> String {
+    fn with_texts(value: &Value) -> Value {
+        match value {
+            Value::Array(items) => items.iter().map(with_texts).collect(),
+            Value::Object(members) => members
+                .iter()
+                .map(|(name, one)| (name.clone(), with_texts(one)))
+                .collect(),
+            scalar => text(scalar).into(),
+        }
+    }
+    digest(&with_texts(value).to_string())
+}
+
+/// Whether a property is set to something other than `false` or an empty value.
+fn is_in_use(properties: &Map<String, Value>, name: &str) -> bool {
+    let value = properties.get(name);
+    value.is_some_and(|value| is_filled(value) && text(value) != "false")
+}
+
+impl ResourceType {
+    /// Whether the user defines the properties and the meaning of the physical id.
+    pub fn is_custom(&self) -> bool {
+        self.name == CUSTOM_RESOURCE
+    }
+
+    /// Returns the mistakes in the rules: unknown properties, and conditional create-only ones
+    /// without a rule.
+    pub fn rule_errors(&self) -> Vec<String> {
+        let rules = &self.rules;
+        let lists = [
+            &rules.replacing,
+            &rules.replacing_on_presence,
+            &rules.in_place,
+            &rules.immutable,
+            &rules.scope,
+            &rules.unsupported,
+            &rules.ignored,
+            &rules.unreported,
+        ];
+        let is_unknown = |path: &&String| {
+            let name = path.split('.').next().unwrap_or_default();
+            !self.schema.properties.contains_key(name)
+        };
+        let named = lists.into_iter().flatten().chain(rules.defaults.keys());
+        let lacks_rule = |name: &&String| {
+            !self.is_replaced_by(name) && !lists[1..4].iter().any(|list| list.contains(name))
+        };
+        let conditional = self.schema.conditional_create_only.iter();
+        let wrong = named
+            .filter(is_unknown)
+            .chain(conditional.filter(lacks_rule));
+        wrong.map(|name| format!("{}: {name}", self.name)).collect()
+    }
+
+    pub(super) fn default(&self, property: &str) -> Option<&Value> {
+        let own = self.rules.defaults.get(property);
+        own.or_else(|| self.schema.defaults.get(property))
+    }
+
+    /// Whether resources of the type get the tags of their stack.
+    pub(super) fn has_stack_tags(&self) -> bool {
+        let properties = &self.schema.properties;
+        let places = ["Replicas", "Tags", "UserPoolTags"];
+        places.iter().any(|name| properties.contains_key(*name)) && !self.is_replaced_by("Tags")
+    }
+
+    /// Returns the digests of properties. The tags of the stack belong to the property `Tags`.
+    pub fn digests(
+        &self,
+        properties: &Map<String, Value>,
+        stack_tags: &BTreeMap<String, String>,
+    ) -> Digests {
+        let own = properties.iter();
+        let own = own.map(|(name, value)| (name.clone(), digest(&value.to_string())));
+        let mut digests: Digests = own.collect();
+        if !stack_tags.is_empty() && self.has_stack_tags() {
+            let own = digests.remove("Tags").unwrap_or_default();
+            digests.insert("Tags".to_owned(), digest(&format!("{own}{stack_tags:?}")));
+        }
+        for (name, value) in properties {
+            if self.is_replaced_by(name) || self.is_immutable(name) {
+                digests.insert(format!("/={name}"), loose_digest(value));
+            }
+        }
+        for path in &self.schema.create_only {
+            let Some((first, rest)) = path.split_once('.') else {
+                continue;
+            };
+            let outer = properties.get(first).unwrap_or(&Value::Null);
+            let value = rest.split('.').fold(outer, |value, name| &value[name]);
+            digests.insert(format!("/{path}"), digest(&text(value)));
+        }
+        digests
+    }
+
+    /// Whether a property has the same value in both, in any type, if a missing one has its default.
+    fn is_equal(&self, property: &str, old: &Digests, new: &Digests) -> bool {
+        let default = self.default(property);
+        let exact = default.map(|value| digest(&value.to_string()));
+        let loose = loose_digest(default.unwrap_or(&Value::Bool(false)));
+        // The records of earlier releases have no loose digests.
+        let of = |digests: &Digests| match digests.contains_key(property) {
+            true => digests.get(&format!("/={property}")).cloned(),
+            false => Some(loose.clone()),
+        };
+        old.get(property).or(exact.as_ref()) == new.get(property).or(exact.as_ref())
+            || of(old).is_some() && of(old) == of(new)
+    }
+
+    /// Returns the names of the properties that differ.
+    pub fn changed(&self, old: &Digests, new: &Digests) -> BTreeSet<String> {
+        let is_changed = |name: &&String| {
+            // Earlier releases counted the stack's tags for all types.
+            let has_no_tags = !self.has_stack_tags() && !self.is_custom();
+            if name.starts_with('/') || *name == "Tags" && has_no_tags && !new.contains_key(*name) {
+                return false;
+            }
+            if self.is_replaced_by(name) || self.is_immutable(name) {
+                return !self.is_equal(name, old, new);
+            }
+            old.get(*name) != new.get(*name)
+        };
+        let names = old.keys().chain(new.keys());
+        names.filter(is_changed).cloned().collect()
+    }
+
+    /// Whether every change of a property needs a new physical resource.
+    pub fn is_replaced_by(&self, property: &str) -> bool {
+        Schema::lists(&self.schema.create_only, property)
+            || Schema::lists(&self.rules.replacing, property)
+    }
+
+    /// Whether this change of a property needs a new physical resource.
+    pub fn needs_replacement(&self, property: &str, old: &Digests, new: &Digests) -> bool {
+        let prefix = format!("/{property}.");
+        // The records of earlier releases have no digests of nested properties.
+        let is_nested_change = |(path, digest): (&String, &String)| {
+            path.starts_with(&prefix) && old.get(path).is_some_and(|old| old != digest)
+        };
+        self.is_replaced_by(property)
+            || new.iter().any(is_nested_change)
+            || Schema::lists(&self.rules.replacing_on_presence, property)
+                && old.contains_key(property) != new.contains_key(property)
+    }
+
+    /// Whether a property can neither be changed nor replace the resource.
+    pub fn is_immutable(&self, property: &str) -> bool {
+        Schema::lists(&self.rules.immutable, property)
+    }
+
+    /// Whether the template names both resources, and gives them the same name.
+    pub fn has_same_name(&self, one: &Digests, other: &Digests) -> bool {
+        let schema = &self.schema;
+        let is_given = |name: &String| one.contains_key(name) || self.default(name).is_some();
+        let is_named = |name: &String| is_given(name) && !Schema::lists(&schema.read_only, name);
+        let mut names = schema.identifier.iter().chain(&self.rules.scope);
+        schema.identifier.iter().all(is_named) && names.all(|name| self.is_equal(name, one, other))
+    }
+
+    /// Converts the properties to the schema's shapes, and validates those that `is_checked` selects.
+    ///
+    /// # Errors
+    /// A property is unknown, has the wrong type, or cannot be enforced.
+    pub fn validate(
+        &self,
+        properties: &mut Map<String, Value>,
+        is_checked: impl Fn(&str) -> bool,
+    ) -> Result<(), Failure> {
+        let invalid = |text: String| Failure::new("InvalidRequest", text, 400);
+        for (name, value) in properties.iter_mut() {
+            let checked = match self.schema.properties.get(name) {
+                Some(shape) => conform(value, shape, &format!("#/{name}")),
+                None if self.is_custom() => Ok(()),
+                None => Err(extraneous("#", name)),
+            };
+            if let Some(text) = checked.err().filter(|_| is_checked(name)) {
+                return Err(invalid(format!("Model validation failed ({text})")));
+            }
+        }
+        let mut unsupported = self.rules.unsupported.iter();
+        match unsupported.find(|name| is_checked(name) && is_in_use(properties, name)) {
+            Some(name) => Err(invalid(format!("Hearth does not support {name}."))),
+            None => Ok(()),
+        }
+    }
+
+    /// Adds the defaults of the removed properties, which completes the desired state.
+    pub fn add_defaults(
+        &self,
+        properties: &mut Map<String, Value>,
+        changed: &BTreeSet<String>,
+        account: &str,
+    ) {
+        for name in changed {
+            if properties.get(name).is_some_and(|value| !value.is_null()) {
+                continue;
+            }
+            let default = match self.default(name) {
+                Some(Value::String(text)) => text
+                    .replace("<partition>", "aws")
+                    .replace("<account-id>", account)
+                    .into(),
+                Some(default) => default.clone(),
+                None => continue,
+            };
+            properties.insert(name.clone(), default);
+        }
+    }
+
+    /// Returns the warning about the properties that have no effect, if there are any.
+    pub fn warning(&self, properties: &Map<String, Value>) -> Option<String> {
+        let ignored = self.rules.ignored.iter().map(String::as_str);
+        let names: Vec<&str> = ignored.filter(|name| is_in_use(properties, name)).collect();
+        (!names.is_empty()).then(|| format!("No effect in Hearth: {}.", names.join(", ")))
+    }
+}

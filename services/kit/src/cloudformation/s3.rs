@@ -1,0 +1,52 @@
+//! Requests to S3, whose responses are XML.
+
+use bytes::Bytes;
+use http::Request;
+
+use crate::{Context, Failure};
+
+/// Sends a request to S3 for the caller of a context, and returns the body of the response.
+///
+/// # Errors
+/// The request is invalid, or S3 responds with an error.
+pub async fn send_s3(
+    cx: &Context,
+    request: http::Result<Request<Bytes>>,
+) -> Result<String, Failure> {
+    let request = request.map_err(|error| Failure::new("InvalidURI", error.to_string(), 400))?;
+    let response = cx.platform.send(cx, "s3", request).await?;
+    let status = response.status();
+    let body = String::from_utf8_lossy(response.body()).into_owned();
+    if status.is_success() {
+        return Ok(body);
+    }
+    let element = |name| xml_element(&body, name).unwrap_or_else(|| status.to_string());
+    Err(Failure::new(
+        element("Code"),
+        element("Message"),
+        status.as_u16(),
+    ))
+}
+
+/// Returns the object or the document at a path such as `/bucket/key`, which is escaped as in a URL.
+///
+/// # Errors
+/// Those of [`send_s3`].
+pub async fn get_s3(cx: &Context, path: &str) -> Result<String, Failure> {
+    send_s3(cx, Request::get(path).body(Bytes::new())).await
+}
+
+/// Returns the text of the first element with a name.
+pub fn xml_element(document: &str, name: &str) -> Option<String> {
+    let (_, rest) = document.split_once(&format!("<{name}>"))?;
+    let (text, _) = rest.split_once(&format!("</{name}>"))?;
+    Some(xml_text(text))
+}
+
+/// Returns the text of an element without its escapes.
+pub fn xml_text(text: &str) -> String {
+    text.replace("&lt;", "<")
+        .replace("&gt;", ">")
+        .replace("&quot;", "\"")
+        .replace("&amp;", "&")
+}

@@ -1,0 +1,182 @@
+//! CloudFormation's resource types of KMS.
+
+use hearth_kit::cloudformation::{
+    Job, Physical, Provider, Reading, TagFormat, TagOperations, TagTarget, Type, call, document,
+    member, physical, text,
+};
+use hearth_kit::{Context, Failure};
+use serde_json::{Map, Value, json};
+
+const SERVICE: &str = "kms";
+
+pub(crate) static PROVIDER: Provider = Provider::new(
+    &[TYPES],
+    include_str!("../resource-schemas.json"),
+    include_str!("../resource-rules.json"),
+)
+.with_readings(READINGS)
+.with_tags(tag_target);
+
+const TYPES: &[Type] = &[
+    Type {
+        name: "AWS::KMS::Key",
+        attributes: &["Arn", "KeyId"],
+        create: |job| Box::pin(create_key(job)),
+        update: |job| Box::pin(update_key(job)),
+        delete: |job| Box::pin(delete_key(job)),
+    },
+    Type {
+        name: "AWS::KMS::Alias",
+        attributes: &[],
+        create: |job| Box::pin(create_alias(job)),
+        update: |job| {
+            Box::pin(async move {
+                let input =
+                    json!({ "AliasName": job.id(), "TargetKeyId": job.text("TargetKeyId") });
+                job.call(SERVICE, "UpdateAlias", input).await?;
+                Ok(job.before.cloned().unwrap_or_default())
+            })
+        },
+        delete: |job| {
+            Box::pin(async move {
+                let input = json!({ "AliasName": job.id() });
+                job.remove(SERVICE, "DeleteAlias", input).await
+            })
+        },
+    },
+];
+
+async fn create_alias(job: &Job<'_>) -> Result<Physical, Failure> {
+    let name = job.text("AliasName").unwrap_or_default();
+    let input = json!({ "AliasName": name, "TargetKeyId": job.text("TargetKeyId") });
+    job.call(SERVICE, "CreateAlias", input).await?;
+    Ok(physical(name, Value::Null, Value::Null))
+}
+
+/// Returns the tags in the form of KMS, or null without tags.
+fn tags(job: &Job<'_>) -> Value {
+    let tags = job.tags().into_iter();
+    let tags = tags.map(|(key, value)| json!({ "TagKey": key, "TagValue": value }));
+    let tags: Vec<Value> = tags.collect();
+    if tags.is_empty() {
+        Value::Null
+    } else {
+        tags.into()
+    }
+}
+
+async fn create_key(job: &Job<'_>) -> Result<Physical, Failure> {
+    let input = json!({
+        "BypassPolicyLockoutSafetyCheck": job.property("BypassPolicyLockoutSafetyCheck"),
+        "Description": job.text("Description"),
+        "KeySpec": job.text("KeySpec"),
+        "KeyUsage": job.text("KeyUsage"),
+        "MultiRegion": job.property("MultiRegion"),
+        "Origin": job.text("Origin"),
+        "Policy": job.property("KeyPolicy").map(text),
+        "Tags": tags(job),
+    });
+    let answer = job.call(SERVICE, "CreateKey", input).await?;
+    let made = answer.get("KeyMetadata").and_then(Value::as_object);
+    let made = made.cloned().unwrap_or_default();
+    let id = member(&made, "KeyId");
+    let attributes = json!({ "Arn": member(&made, "Arn"), "KeyId": id });
+    let made = physical(id, attributes, Value::Null);
+    job.note(&made);
+    set_states(job, &made.id).await?;
+    Ok(made)
+}
+
+/// Sets the rotation of a key, and whether it is enabled. Only an enabled key takes a rotation, so
+/// a disabled one is enabled for that time.
+async fn set_states(job: &Job<'_>, id: &str) -> Result<(), Failure> {
+    let is = |name: &str, value: &str| job.text(name).is_some_and(|text| text == value);
+    let of = json!({ "KeyId": id });
+    let may_be_disabled = job.changed.contains("Enabled") || is("Enabled", "false");
+    if job.before.is_some() && may_be_disabled {
+        job.call(SERVICE, "EnableKey", of.clone()).await?;
+    }
+    if is("EnableKeyRotation", "true") {
+        let period = job.property("RotationPeriodInDays");
+        let input = json!({ "KeyId": id, "RotationPeriodInDays": period });
+        job.call(SERVICE, "EnableKeyRotation", input).await?;
+    } else if job.before.is_some() && job.changed.contains("EnableKeyRotation") {
+        job.call(SERVICE, "DisableKeyRotation", of.clone()).await?;
+    }
+    if is("Enabled", "false") {
+        job.call(SERVICE, "DisableKey", of).await?;
+    }
+    Ok(())
+}
+
+/// Changes a key. No change replaces it, because data would be lost with it.
+async fn update_key(job: &Job<'_>) -> Result<Physical, Failure> {
+    let id = job.id();
+    if job.changed.contains("Description") {
+        let description = job.text("Description").unwrap_or_default();
+        let input = json!({ "KeyId": id, "Description": description });
+        job.call(SERVICE, "UpdateKeyDescription", input).await?;
+    }
+    let policy = job.property("KeyPolicy").map(text);
+    if let Some(policy) = policy.filter(|_| job.changed.contains("KeyPolicy")) {
+        let bypass = job.property("BypassPolicyLockoutSafetyCheck");
+        let input =
+            json!({ "KeyId": id, "Policy": policy, "BypassPolicyLockoutSafetyCheck": bypass });
+        job.call(SERVICE, "PutKeyPolicy", input).await?;
+    }
+    let states = ["Enabled", "EnableKeyRotation", "RotationPeriodInDays"];
+    if states.iter().any(|name| job.changed.contains(*name)) {
+        set_states(job, id).await?;
+    }
+    Ok(job.before.cloned().unwrap_or_default())
+}
+
+/// Schedules the deletion of a key. One that waits for its deletion already is no failure. The job
+/// of a deletion has no properties, but the attributes have those of the last change.
+async fn delete_key(job: &Job<'_>) -> Result<(), Failure> {
+    let attributes = job.before.map(|before| &before.attributes);
+    let days = attributes.and_then(|known| known.get("PendingWindowInDays"));
+    let input = json!({ "KeyId": job.id(), "PendingWindowInDays": days });
+    match job.remove(SERVICE, "ScheduleKeyDeletion", input).await {
+        Err(failure) if failure.code == "KMSInvalidStateException" => Ok(()),
+        deleted => deleted,
+    }
+}
+
+/// Adds the policy, the rotation and the tags of a key that was read.
+async fn complete(cx: &Context, properties: &mut Map<String, Value>) -> Result<(), Failure> {
+    let of = json!({ "KeyId": properties.get("KeyId") });
+    let policy = call(cx, SERVICE, "GetKeyPolicy", of.clone()).await?;
+    let policy = document(&member(&policy, "Policy"));
+    properties.insert("KeyPolicy".to_owned(), policy);
+    // Other keys than symmetric ones have no rotation.
+    if let Ok(status) = call(cx, SERVICE, "GetKeyRotationStatus", of.clone()).await {
+        let is_enabled = status.get("KeyRotationEnabled").cloned();
+        properties.insert(
+            "EnableKeyRotation".to_owned(),
+            is_enabled.unwrap_or_default(),
+        );
+    }
+    let listed = call(cx, SERVICE, "ListResourceTags", of).await?;
+    let listed = listed.get("Tags").and_then(Value::as_array);
+    let tags = listed.into_iter().flatten();
+    let tags = tags.map(|tag| json!({ "Key": tag["TagKey"], "Value": tag["TagValue"] }));
+    properties.insert("Tags".to_owned(), tags.collect());
+    Ok(())
+}
+
+const READINGS: &[Reading] = &[
+    Reading::new("AWS::KMS::Alias", "kms", "", "ListAliases"),
+    Reading::new("AWS::KMS::Key", "kms", "DescribeKey", "ListKeys")
+        .inside(&["KeyMetadata"])
+        .completed(|cx, properties| Box::pin(complete(cx, properties))),
+];
+
+fn tag_target(job: &Job<'_>, physical: &Physical) -> Option<TagTarget> {
+    let target = TagOperations {
+        format: TagFormat::PrefixedList,
+        ..TagOperations::listed_by(SERVICE, "ListResourceTags", "KeyId")
+    }
+    .of(&physical.id);
+    (job.kind == "AWS::KMS::Key").then_some(target)
+}

@@ -1,0 +1,67 @@
+//! The types of Lambda's layers.
+
+use hearth_kit::Failure;
+use hearth_kit::cloudformation::{Job, Physical, Type, member, physical};
+use serde_json::{Value, json};
+
+const SERVICE: &str = "lambda";
+
+pub(super) const TYPES: &[Type] = &[
+    Type {
+        name: "AWS::Lambda::LayerVersion",
+        attributes: &["LayerVersionArn"],
+        create: |job| Box::pin(publish_layer(job)),
+        update: |job| Box::pin(job.unchanged()),
+        delete: |job| Box::pin(layer_version(job, "DeleteLayerVersion")),
+    },
+    Type {
+        name: "AWS::Lambda::LayerVersionPermission",
+        attributes: &["Id"],
+        create: |job| Box::pin(layer_permission(job)),
+        update: |job| Box::pin(job.unchanged()),
+        delete: |job| Box::pin(layer_version(job, "RemoveLayerVersionPermission")),
+    },
+];
+
+async fn publish_layer(job: &Job<'_>) -> Result<Physical, Failure> {
+    let name = job.name("LayerName", 64);
+    let mut input = job.properties.clone();
+    input.insert("LayerName".to_owned(), name.as_str().into());
+    let found = job
+        .call(SERVICE, "PublishLayerVersion", Value::Object(input))
+        .await?;
+    let arn = member(&found, "LayerVersionArn");
+    let version: Option<u64> = member(&found, "Version").parse().ok();
+    let handle = json!({ "LayerName": name, "VersionNumber": version });
+    Ok(physical(
+        arn.as_str(),
+        json!({ "LayerVersionArn": arn }),
+        handle,
+    ))
+}
+
+/// Returns the name and the number in the ARN of a layer version.
+fn layer_of(arn: &str) -> (String, Option<u64>) {
+    let (layer, number) = arn.rsplit_once(':').unwrap_or((arn, ""));
+    (layer.to_owned(), number.parse().ok())
+}
+
+async fn layer_permission(job: &Job<'_>) -> Result<Physical, Failure> {
+    let (layer, number) = layer_of(&job.text("LayerVersionArn").unwrap_or_default());
+    let id = job.name("StatementId", 100);
+    let mut input = job.properties.clone();
+    let handle = json!({ "LayerName": layer, "VersionNumber": number, "StatementId": id });
+    input.extend(handle.as_object().cloned().unwrap_or_default());
+    job.call(SERVICE, "AddLayerVersionPermission", Value::Object(input))
+        .await?;
+    Ok(physical(id.as_str(), json!({ "Id": id }), handle))
+}
+
+/// Runs an operation that takes what the handle has.
+async fn layer_version(job: &Job<'_>, operation: &str) -> Result<(), Failure> {
+    let handle = job
+        .before
+        .map(|before| before.handle.clone())
+        .unwrap_or_default();
+    job.remove(SERVICE, operation, Value::Object(handle)).await
+}

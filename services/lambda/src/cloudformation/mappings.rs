@@ -1,0 +1,66 @@
+//! The type of event source mappings. Lambda refuses to change or delete a mapping during a step,
+//! so each step is waited for, as on AWS.
+
+use std::time::Duration;
+
+use hearth_core::Arn;
+use hearth_kit::Failure;
+use hearth_kit::cloudformation::{Job, Physical, Row, Type, member};
+use serde_json::json;
+
+const ROW: Row = Row {
+    service: "lambda",
+    noun: "EventSourceMapping",
+    id: "UUID",
+    answer: "UUID",
+    path: &[],
+};
+/// The pause between two looks at a mapping.
+const LOOK_EVERY: Duration = Duration::from_millis(50);
+/// The most looks: ten seconds. A step takes a quarter of a second.
+const LOOKS_MAX: u32 = 200;
+
+pub(super) const TYPES: &[Type] = &[Type {
+    name: "AWS::Lambda::EventSourceMapping",
+    attributes: &["Id", "EventSourceMappingArn"],
+    create: |job| Box::pin(create(job)),
+    update: |job| Box::pin(update(job)),
+    delete: |job| Box::pin(ROW.delete(job)),
+}];
+
+async fn create(job: &Job<'_>) -> Result<Physical, Failure> {
+    let mut mapping = ROW.create(job).await?;
+    let id = mapping.id.as_str().into();
+    mapping.attributes.insert("Id".to_owned(), id);
+    Ok(settled(job, mapping).await)
+}
+
+async fn update(job: &Job<'_>) -> Result<Physical, Failure> {
+    let mapping = settled(job, job.unchanged().await?).await;
+    let mut input = job.properties.clone();
+    input.insert(ROW.id.to_owned(), job.id().into());
+    if job.is_removed("BatchSize") {
+        let source = job.text("EventSourceArn").unwrap_or_default();
+        let is_queue = Arn::parts(&source).service == "sqs";
+        input.insert(
+            "BatchSize".to_owned(),
+            if is_queue { 10 } else { 100 }.into(),
+        );
+    }
+    job.update(ROW.service, "UpdateEventSourceMapping", input)
+        .await?;
+    Ok(settled(job, mapping).await)
+}
+
+/// Waits for the end of a step. The mapping exists, so the stack keeps it even if no look succeeds.
+async fn settled(job: &Job<'_>, mapping: Physical) -> Physical {
+    for _ in 0..LOOKS_MAX {
+        let input = json!({ "UUID": mapping.id });
+        match job.call(ROW.service, "GetEventSourceMapping", input).await {
+            Ok(found) if !matches!(&*member(&found, "State"), "Enabled" | "Disabled") => {}
+            Ok(_) | Err(_) => break,
+        }
+        job.cx.platform.wait(LOOK_EVERY).await;
+    }
+    mapping
+}

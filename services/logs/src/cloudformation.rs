@@ -1,0 +1,291 @@
+//! CloudFormation's resource types of CloudWatch Logs.
+
+use hearth_kit::Failure;
+use hearth_kit::cloudformation::{
+    Job, Physical, Provider, Reader, Reading, TagOperations, TagTarget, Type, items, member,
+    physical,
+};
+use serde_json::{Map, Value, json};
+
+const SERVICE: &str = "logs";
+/// "LogStreamName", "FilterName" and "DestinationName" have at most 512 characters.
+const NAME_MAX: usize = 512;
+
+pub(crate) static PROVIDER: Provider = Provider::new(
+    &[TYPES],
+    include_str!("../resource-schemas.json"),
+    include_str!("../resource-rules.json"),
+)
+.with_readings(READINGS)
+.with_readers(READERS)
+.with_tags(tags);
+
+const TYPES: &[Type] = &[
+    Type {
+        name: "AWS::Logs::LogGroup",
+        attributes: &["Arn", "LogGroupArn"],
+        create: |job| Box::pin(log_group(job)),
+        update: |job| Box::pin(log_group(job)),
+        delete: |job| {
+            Box::pin(async move {
+                job.remove(
+                    "logs",
+                    "DeleteLogGroup",
+                    json!({ "logGroupName": job.id() }),
+                )
+                .await
+            })
+        },
+    },
+    Type {
+        name: "AWS::Logs::ResourcePolicy",
+        attributes: &[],
+        create: |job| Box::pin(log_policy(job)),
+        update: |job| Box::pin(log_policy(job)),
+        delete: |job| {
+            Box::pin(async move {
+                let input = json!({ "policyName": job.id() });
+                job.remove("logs", "DeleteResourcePolicy", input).await
+            })
+        },
+    },
+    Type {
+        name: "AWS::Logs::LogStream",
+        attributes: &[],
+        create: |job| Box::pin(stream(job)),
+        update: |job| Box::pin(stream(job)),
+        delete: |job| Box::pin(remove(job, "DeleteLogStream", "logStreamName")),
+    },
+    Type {
+        name: "AWS::Logs::MetricFilter",
+        attributes: &[],
+        create: |job| Box::pin(filter(job, "PutMetricFilter")),
+        update: |job| Box::pin(filter(job, "PutMetricFilter")),
+        delete: |job| Box::pin(remove(job, "DeleteMetricFilter", "filterName")),
+    },
+    Type {
+        name: "AWS::Logs::SubscriptionFilter",
+        attributes: &[],
+        create: |job| Box::pin(filter(job, "PutSubscriptionFilter")),
+        update: |job| Box::pin(filter(job, "PutSubscriptionFilter")),
+        delete: |job| Box::pin(remove(job, "DeleteSubscriptionFilter", "filterName")),
+    },
+    Type {
+        name: "AWS::Logs::QueryDefinition",
+        attributes: &["QueryDefinitionId"],
+        create: |job| Box::pin(query(job)),
+        update: |job| Box::pin(query(job)),
+        delete: |job| {
+            Box::pin(async move {
+                let input = json!({ "queryDefinitionId": job.id() });
+                job.remove(SERVICE, "DeleteQueryDefinition", input).await
+            })
+        },
+    },
+    Type {
+        name: "AWS::Logs::Destination",
+        attributes: &["Arn"],
+        create: |job| Box::pin(destination(job)),
+        update: |job| Box::pin(destination(job)),
+        delete: |job| {
+            Box::pin(async move {
+                let input = json!({ "destinationName": job.id() });
+                job.remove(SERVICE, "DeleteDestination", input).await
+            })
+        },
+    },
+];
+
+/// Returns a resource of a log group. Its deletion needs the group's name.
+fn of_group(job: &Job<'_>, name: String) -> Physical {
+    let group = job.text("LogGroupName").unwrap_or_default();
+    physical(name, Value::Null, json!({ "LogGroupName": group }))
+}
+
+/// Deletes a resource of a log group.
+async fn remove(job: &Job<'_>, operation: &str, member: &str) -> Result<(), Failure> {
+    let group = job.handle("LogGroupName");
+    if group.is_null() {
+        // The stack is from a release that did not keep the name. The resource goes with its group.
+        return Ok(());
+    }
+    let mut input = Map::new();
+    input.insert("logGroupName".to_owned(), group);
+    input.insert(member.to_owned(), job.id().into());
+    job.remove(SERVICE, operation, Value::Object(input)).await
+}
+
+async fn stream(job: &Job<'_>) -> Result<Physical, Failure> {
+    let name = job.name("LogStreamName", NAME_MAX);
+    let input = json!({ "logGroupName": job.text("LogGroupName"), "logStreamName": name });
+    match job.call(SERVICE, "CreateLogStream", input).await {
+        // A stream that the template names is another party's. The stack must not delete it later.
+        Err(failure) if failure.is_taken() && job.text("LogStreamName").is_none() => {}
+        made => drop(made?),
+    }
+    Ok(of_group(job, name))
+}
+
+/// Returns metric transformations with their dimensions as a map. Templates have a list.
+fn transformations(given: &Value) -> Value {
+    let mut given = given.clone();
+    for one in given.as_array_mut().into_iter().flatten() {
+        let Some(Value::Array(dimensions)) = one.get("Dimensions") else {
+            continue;
+        };
+        let pair = |dimension: &Value| {
+            let name = dimension["Key"].as_str()?.to_owned();
+            Some((name, dimension["Value"].clone()))
+        };
+        let dimensions: Map<String, Value> = dimensions.iter().filter_map(pair).collect();
+        one["Dimensions"] = Value::Object(dimensions);
+    }
+    given
+}
+
+/// Makes or changes a metric filter or a subscription.
+async fn filter(job: &Job<'_>, operation: &str) -> Result<Physical, Failure> {
+    let name = job.id_or_name("FilterName", NAME_MAX);
+    let mut input = job.properties.clone();
+    input.insert("FilterName".to_owned(), name.as_str().into());
+    if let Some(given) = job.property("MetricTransformations") {
+        input.insert("MetricTransformations".to_owned(), transformations(given));
+    }
+    job.call(SERVICE, operation, Value::Object(input)).await?;
+    Ok(of_group(job, name))
+}
+
+async fn query(job: &Job<'_>) -> Result<Physical, Failure> {
+    let mut input = job.properties.clone();
+    if job.before.is_some() {
+        input.insert("QueryDefinitionId".to_owned(), job.id().into());
+    }
+    let input = Value::Object(input);
+    let made = job.call(SERVICE, "PutQueryDefinition", input).await?;
+    let id = member(&made, "queryDefinitionId");
+    let attributes = json!({ "QueryDefinitionId": id });
+    Ok(physical(id, attributes, Value::Null))
+}
+
+async fn destination(job: &Job<'_>) -> Result<Physical, Failure> {
+    let name = job.id_or_name("DestinationName", NAME_MAX);
+    let mut input = job.properties.clone();
+    let policy = input.remove("DestinationPolicy");
+    input.insert("DestinationName".to_owned(), name.as_str().into());
+    input.insert("Tags".to_owned(), job.tag_map());
+    // No operation removes a policy. A new destination of the same name has the same ARN.
+    if job.is_removed("DestinationPolicy") {
+        let named = json!({ "destinationName": name });
+        job.remove(SERVICE, "DeleteDestination", named).await?;
+    }
+    job.call(SERVICE, "PutDestination", Value::Object(input))
+        .await?;
+    if let Some(policy) = policy {
+        let input = json!({ "destinationName": name, "accessPolicy": policy });
+        job.call(SERVICE, "PutDestinationPolicy", input).await?;
+    }
+    let arn = job.cx.arn(SERVICE, &format!("destination:{name}"));
+    Ok(physical(name, json!({ "Arn": arn }), Value::Null))
+}
+
+async fn log_group(job: &Job<'_>) -> Result<Physical, Failure> {
+    let name = job.id_or_name("LogGroupName", 512);
+    if job.before.is_none() {
+        let input = json!({ "logGroupName": name, "kmsKeyId": job.text("KmsKeyId"), "logGroupClass": job.text("LogGroupClass"), "tags": job.tag_map() });
+        match job.call("logs", "CreateLogGroup", input).await {
+            Err(failure) if failure.is_taken() && job.is_own("LogGroupName") => {}
+            made => drop(made?),
+        }
+    }
+    job.note(&physical(name.as_str(), Value::Null, Value::Null));
+    let (operation, input) = match job.property("RetentionInDays") {
+        Some(days) => (
+            "PutRetentionPolicy",
+            json!({ "logGroupName": name, "retentionInDays": days }),
+        ),
+        None => ("DeleteRetentionPolicy", json!({ "logGroupName": name })),
+    };
+    if job.before.is_some() || operation == "PutRetentionPolicy" {
+        job.call("logs", operation, input).await?;
+    }
+    let arn = job.cx.arn("logs", &format!("log-group:{name}"));
+    let attributes = json!({ "Arn": format!("{arn}:*"), "LogGroupArn": arn });
+    Ok(physical(name, attributes, Value::Null))
+}
+
+async fn log_policy(job: &Job<'_>) -> Result<Physical, Failure> {
+    let name = job.text("PolicyName");
+    let input = json!({ "policyName": name, "policyDocument": job.text("PolicyDocument") });
+    job.call("logs", "PutResourcePolicy", input).await?;
+    Ok(physical(name.unwrap_or_default(), json!({}), Value::Null))
+}
+
+const READINGS: &[Reading] =
+    &[
+        Reading::new("AWS::Logs::LogGroup", "logs", "", "DescribeLogGroups")
+            .named(&[("LogGroupName", "logGroupNamePrefix")], &[])
+            .tagged("ListTagsForResource", "resourceArn", "LogGroupArn"),
+    ];
+
+const READERS: &[(&str, Reader)] = &[
+    ("AWS::Logs::Destination", |job| {
+        Box::pin(read_destination(job))
+    }),
+    ("AWS::Logs::MetricFilter", |job| {
+        Box::pin(read_filter(job, "DescribeMetricFilters", "/metricFilters"))
+    }),
+    ("AWS::Logs::ResourcePolicy", |job| {
+        Box::pin(read_policy(job))
+    }),
+    ("AWS::Logs::SubscriptionFilter", |job| {
+        Box::pin(read_filter(
+            job,
+            "DescribeSubscriptionFilters",
+            "/subscriptionFilters",
+        ))
+    }),
+];
+
+fn tags(job: &Job<'_>, physical: &Physical) -> Option<TagTarget> {
+    let arn = match job.kind {
+        "AWS::Logs::Destination" => physical.attribute("Arn"),
+        "AWS::Logs::LogGroup" => job.cx.arn(SERVICE, &format!("log-group:{}", physical.id)),
+        _ => return None,
+    };
+    Some(TagOperations::usual(SERVICE).of(&arn))
+}
+
+async fn read_filter(job: &Job<'_>, operation: &str, pointer: &str) -> Result<Value, Failure> {
+    let name = job.id_or_name("FilterName", NAME_MAX);
+    let input = json!({ "logGroupName": job.text("LogGroupName"), "filterNamePrefix": name });
+    let filters = job.fetch(SERVICE, operation, input, pointer).await?;
+    job.found(items(&filters).find(|one| one["filterName"] == name))
+        .cloned()
+}
+
+async fn read_destination(job: &Job<'_>) -> Result<Value, Failure> {
+    let name = job.id_or_name("DestinationName", NAME_MAX);
+    let input = json!({ "DestinationNamePrefix": name });
+    let all = job
+        .fetch(SERVICE, "DescribeDestinations", input, "/destinations")
+        .await?;
+    let mut found = job
+        .found(items(&all).find(|one| one["destinationName"] == name))?
+        .clone();
+    found["DestinationPolicy"] = found["accessPolicy"].take();
+    Ok(found)
+}
+
+async fn read_policy(job: &Job<'_>) -> Result<Value, Failure> {
+    let name = job.id_or_name("PolicyName", NAME_MAX);
+    let all = job
+        .fetch(
+            SERVICE,
+            "DescribeResourcePolicies",
+            json!({}),
+            "/resourcePolicies",
+        )
+        .await?;
+    job.found(items(&all).find(|one| one["policyName"] == name))
+        .cloned()
+}

@@ -1,0 +1,137 @@
+//! CloudFormation's resource types of EventBridge Pipes.
+
+use std::collections::BTreeSet;
+
+use hearth_core::Arn;
+use hearth_kit::Failure;
+use hearth_kit::cloudformation::{
+    Job, Physical, Provider, Reading, TagOperations, TagTarget, Type, member, physical, text,
+};
+use serde_json::{Map, Value, json};
+
+const SERVICE: &str = "pipes";
+
+pub(crate) static PROVIDER: Provider = Provider::new(
+    &[TYPES],
+    include_str!("../resource-schemas.json"),
+    include_str!("../resource-rules.json"),
+)
+.with_readings(READINGS)
+.with_tags(tags);
+
+const TYPES: &[Type] = &[Type {
+    name: "AWS::Pipes::Pipe",
+    attributes: &[
+        "Arn",
+        "CreationTime",
+        "CurrentState",
+        "LastModifiedTime",
+        "StateReason",
+    ],
+    create: |job| Box::pin(pipe(job, "CreatePipe")),
+    update: |job| Box::pin(pipe(job, "UpdatePipe")),
+    delete: |job| {
+        Box::pin(async move {
+            let input = json!({ "Name": job.id() });
+            job.remove(SERVICE, "DeletePipe", input).await
+        })
+    },
+}];
+
+/// Makes or changes a pipe. Both operations take all of its properties.
+async fn pipe(job: &Job<'_>, operation: &str) -> Result<Physical, Failure> {
+    let name = job.id_or_name("Name", 64);
+    let mut input = match job.before {
+        Some(_) => whole(&job.properties, &job.changed),
+        None => Value::Object(job.properties.clone()),
+    };
+    input["Name"] = name.as_str().into();
+    input["Tags"] = job.tag_map();
+    match job.call(SERVICE, operation, input).await {
+        // A gateway that died had made it.
+        Err(failure)
+            if failure.code == "ConflictException"
+                && job.before.is_none()
+                && job.is_own("Name") => {}
+        answer => drop(answer?),
+    }
+    let found = job.call(SERVICE, "DescribePipe", json!({ "Name": name }));
+    let found = found.await?;
+    let mut attributes = json!({});
+    for attribute in TYPES[0].attributes {
+        attributes[attribute] = member(&found, attribute).into();
+    }
+    Ok(physical(name, attributes, Value::Null))
+}
+
+/// Returns the properties of a pipe, with empty values for those that the template does not have:
+/// `UpdatePipe` keeps what it does not get.
+fn whole(properties: &Map<String, Value>, changed: &BTreeSet<String>) -> Value {
+    let mut all = json!({
+        "Description": "",
+        "Enrichment": "",
+        "EnrichmentParameters": {},
+        "KmsKeyIdentifier": "",
+        "LogConfiguration": {"Level": "OFF"},
+        "SourceParameters": {"FilterCriteria": {"Filters": []}},
+        "TargetParameters": {},
+    });
+    // All other sources need parameters.
+    let source = properties.get("Source").map(text).unwrap_or_default();
+    if Arn::parts(&source).service == "sqs" {
+        all["SourceParameters"]["SqsQueueParameters"] = json!({});
+    }
+    // A pipe may be stopped by hand, and no other change starts it.
+    if changed.contains("DesiredState") {
+        all["DesiredState"] = "RUNNING".into();
+    }
+    for (name, given) in properties {
+        match (&mut all[name], given) {
+            (Value::Object(empty), Value::Object(given)) => empty.extend(given.clone()),
+            (empty, given) => empty.clone_from(given),
+        }
+    }
+    all
+}
+
+const READINGS: &[Reading] = &[Reading::new(
+    "AWS::Pipes::Pipe",
+    "pipes",
+    "DescribePipe",
+    "ListPipes",
+)];
+
+fn tags(_: &Job<'_>, physical: &Physical) -> Option<TagTarget> {
+    Some(TagOperations::usual(SERVICE).of(&physical.attribute("Arn")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn properties_that_the_template_does_not_have_are_emptied() {
+        let given = json!({
+            "Source": "arn:aws:sqs:us-east-1:123456789012:q",
+            "SourceParameters": {"SqsQueueParameters": {"BatchSize": 5}},
+            "TargetParameters": {"InputTemplate": "a"},
+        });
+        let given = given.as_object().unwrap();
+        let all = whole(given, &BTreeSet::from(["DesiredState".to_owned()]));
+        let wanted = json!({
+            "Description": "",
+            "DesiredState": "RUNNING",
+            "Enrichment": "",
+            "EnrichmentParameters": {},
+            "KmsKeyIdentifier": "",
+            "LogConfiguration": {"Level": "OFF"},
+            "Source": "arn:aws:sqs:us-east-1:123456789012:q",
+            "SourceParameters": {
+                "FilterCriteria": {"Filters": []},
+                "SqsQueueParameters": {"BatchSize": 5},
+            },
+            "TargetParameters": {"InputTemplate": "a"},
+        });
+        assert_eq!(all, wanted);
+    }
+}

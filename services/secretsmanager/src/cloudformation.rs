@@ -1,0 +1,185 @@
+//! CloudFormation's resource types of Secrets Manager.
+
+use hearth_kit::Failure;
+use hearth_kit::cloudformation::{
+    Job, Physical, Provider, Reader, Reading, TagOperations, TagTarget, Type, member, physical,
+    text,
+};
+use serde_json::{Map, Value, json};
+
+pub(crate) static PROVIDER: Provider = Provider::new(
+    &[TYPES],
+    include_str!("../resource-schemas.json"),
+    include_str!("../resource-rules.json"),
+)
+.with_readings(READINGS)
+.with_readers(READERS)
+.with_tags(tags);
+
+const TYPES: &[Type] = &[
+    Type {
+        name: "AWS::SecretsManager::Secret",
+        attributes: &["Id"],
+        create: |job| Box::pin(secret(job)),
+        update: |job| Box::pin(update_secret(job)),
+        delete: |job| {
+            Box::pin(async move {
+                let input = json!({ "SecretId": job.id(), "ForceDeleteWithoutRecovery": true });
+                job.remove("secretsmanager", "DeleteSecret", input).await
+            })
+        },
+    },
+    Type {
+        name: "AWS::SecretsManager::ResourcePolicy",
+        attributes: &["Id"],
+        create: |job| Box::pin(secret_policy(job)),
+        update: |job| Box::pin(secret_policy(job)),
+        delete: |job| {
+            Box::pin(async move {
+                job.remove(
+                    "secretsmanager",
+                    "DeleteResourcePolicy",
+                    json!({ "SecretId": job.id() }),
+                )
+                .await
+            })
+        },
+    },
+    Type {
+        name: "AWS::SecretsManager::RotationSchedule",
+        attributes: &["Id"],
+        create: |job| Box::pin(rotation(job)),
+        update: |job| Box::pin(rotation(job)),
+        delete: |job| {
+            Box::pin(async move {
+                job.remove(
+                    "secretsmanager",
+                    "CancelRotateSecret",
+                    json!({ "SecretId": job.id() }),
+                )
+                .await
+            })
+        },
+    },
+];
+
+/// Returns the value of a secret: the given one, or one that is made by the rules of the template.
+async fn secret_value(job: &Job<'_>) -> Result<Option<String>, Failure> {
+    let Some(rules) = job.property("GenerateSecretString") else {
+        return Ok(job.text("SecretString"));
+    };
+    let answer = job
+        .call("secretsmanager", "GetRandomPassword", rules.clone())
+        .await?;
+    let password = member(&answer, "RandomPassword");
+    let template = rules.get("SecretStringTemplate").map(text);
+    let key = rules.get("GenerateStringKey").map(text);
+    let (Some(template), Some(key)) = (template, key) else {
+        return Ok(Some(password));
+    };
+    let mut members: Map<String, Value> = hearth_core::json::from_str(&template).map_err(|_| {
+        Failure::new(
+            "InvalidRequest",
+            "SecretStringTemplate is not a JSON object.",
+            400,
+        )
+    })?;
+    members.insert(key, password.into());
+    Ok(Some(Value::Object(members).to_string()))
+}
+
+async fn secret(job: &Job<'_>) -> Result<Physical, Failure> {
+    let name = job.name("Name", 512);
+    let input = json!({
+        "Name": name,
+        "ClientRequestToken": job.token,
+        "Description": job.text("Description"),
+        "KmsKeyId": job.text("KmsKeyId"),
+        "SecretString": secret_value(job).await?,
+        "Tags": job.tag_list(),
+    });
+    let answer = job.call("secretsmanager", "CreateSecret", input).await?;
+    let arn = member(&answer, "ARN");
+    Ok(physical(arn.as_str(), json!({ "Id": arn }), Value::Null))
+}
+
+async fn update_secret(job: &Job<'_>) -> Result<Physical, Failure> {
+    let is_new = ["SecretString", "GenerateSecretString"]
+        .iter()
+        .any(|name| job.changed.contains(*name));
+    let value = if is_new {
+        secret_value(job).await?
+    } else {
+        None
+    };
+    let mut input = job.properties.clone();
+    input.insert("SecretId".to_owned(), job.id().into());
+    // A secret keeps its value if the template no longer has one.
+    input.insert("SecretString".to_owned(), value.into());
+    for name in ["Description", "KmsKeyId"] {
+        if job.is_removed(name) {
+            input.insert(name.to_owned(), "".into());
+        }
+    }
+    input.insert("ClientRequestToken".to_owned(), job.cx.uuid().into());
+    input.remove("Type");
+    job.call("secretsmanager", "UpdateSecret", input.into())
+        .await?;
+    Ok(job.before.cloned().unwrap_or_default())
+}
+
+async fn secret_policy(job: &Job<'_>) -> Result<Physical, Failure> {
+    let mut input = job.properties.clone();
+    input.insert(
+        "ResourcePolicy".to_owned(),
+        job.property("ResourcePolicy").map(text).into(),
+    );
+    let answer = job
+        .call("secretsmanager", "PutResourcePolicy", Value::Object(input))
+        .await?;
+    let arn = member(&answer, "ARN");
+    Ok(physical(arn.as_str(), json!({ "Id": arn }), Value::Null))
+}
+
+async fn rotation(job: &Job<'_>) -> Result<Physical, Failure> {
+    let input = json!({
+        "SecretId": job.property("SecretId"),
+        "RotationLambdaARN": job.property("RotationLambdaARN"),
+        "RotationRules": job.property("RotationRules"),
+        "RotateImmediately": job.property("RotateImmediatelyOnUpdate").cloned().unwrap_or_else(|| true.into()),
+    });
+    let answer = job.call("secretsmanager", "RotateSecret", input).await?;
+    let arn = member(&answer, "ARN");
+    Ok(physical(arn.as_str(), json!({ "Id": arn }), Value::Null))
+}
+
+const READINGS: &[Reading] = &[Reading::new(
+    "AWS::SecretsManager::Secret",
+    "secretsmanager",
+    "DescribeSecret",
+    "ListSecrets",
+)
+.named(&[("Id", "SecretId")], &[("Id", "ARN")])];
+
+const READERS: &[(&str, Reader)] = &[("AWS::SecretsManager::ResourcePolicy", |job| {
+    Box::pin(read_policy(job))
+})];
+
+fn tags(job: &Job<'_>, physical: &Physical) -> Option<TagTarget> {
+    let target =
+        TagOperations::listed_by("secretsmanager", "DescribeSecret", "SecretId").of(&physical.id);
+    (job.kind == "AWS::SecretsManager::Secret").then_some(target)
+}
+
+async fn read_policy(job: &Job<'_>) -> Result<Value, Failure> {
+    let input = json!({ "SecretId": job.text("SecretId") });
+    let policy = job
+        .fetch(
+            "secretsmanager",
+            "GetResourcePolicy",
+            input,
+            "/ResourcePolicy",
+        )
+        .await?;
+    Ok(json!({ "ResourcePolicy": policy }))
+}

@@ -1,0 +1,182 @@
+//! CloudFormation's resource types of SQS.
+
+use hearth_kit::Failure;
+use hearth_kit::cloudformation::{
+    Job, Physical, Provider, Reader, Reading, TagFormat, TagOperations, TagTarget, Type, member,
+    name_conflict, physical, text,
+};
+use serde_json::{Map, Value, json};
+
+/// The properties of a queue that are not its attributes.
+const NOT_ATTRIBUTES: [&str; 2] = ["QueueName", "Tags"];
+
+pub(crate) static PROVIDER: Provider = Provider::new(
+    &[TYPES],
+    include_str!("../resource-schemas.json"),
+    include_str!("../resource-rules.json"),
+)
+.with_readings(READINGS)
+.with_readers(READERS)
+.with_tags(tags);
+
+const TYPES: &[Type] = &[
+    Type {
+        name: "AWS::SQS::Queue",
+        attributes: &["Arn", "QueueName", "QueueUrl"],
+        create: |job| Box::pin(queue(job)),
+        update: |job| Box::pin(update_queue(job)),
+        delete: |job| {
+            Box::pin(async move {
+                job.remove("sqs", "DeleteQueue", json!({ "QueueUrl": job.id() }))
+                    .await
+            })
+        },
+    },
+    Type {
+        name: "AWS::SQS::QueuePolicy",
+        attributes: &["Id"],
+        create: |job| Box::pin(queue_policy(job)),
+        update: |job| Box::pin(queue_policy(job)),
+        delete: |job| Box::pin(remove_policies(job, job.handle_items("Queues"))),
+    },
+    Type {
+        name: "AWS::SQS::QueueInlinePolicy",
+        attributes: &[],
+        create: |job| Box::pin(inline_policy(job)),
+        update: |job| Box::pin(inline_policy(job)),
+        delete: |job| Box::pin(remove_policies(job, vec![job.id().into()])),
+    },
+];
+
+/// Returns the attributes that the template gives a queue. All of them are strings.
+fn attributes(job: &Job<'_>) -> Map<String, Value> {
+    let names = job.properties.keys().chain(&job.changed);
+    let names = names.filter(|name| !NOT_ATTRIBUTES.contains(&name.as_str()));
+    let names = names.filter(|name| job.is_due(name));
+    let attribute = |name: &String| (name.clone(), job.text(name).unwrap_or_default().into());
+    names.map(attribute).collect()
+}
+
+async fn queue(job: &Job<'_>) -> Result<Physical, Failure> {
+    let is_fifo = job.text("FifoQueue").as_deref() == Some("true");
+    let name = match (job.text("QueueName"), is_fifo) {
+        (Some(name), _) => name,
+        (None, true) => job.name("", 75) + ".fifo",
+        (None, false) => job.name("", 80),
+    };
+    let mut attributes = attributes(job);
+    if !is_fifo {
+        attributes.remove("FifoQueue");
+    }
+    // `CreateQueue` succeeds for a queue that exists, and the stack would take it over.
+    if !job.is_own("QueueName") {
+        let known = job.call("sqs", "GetQueueUrl", json!({ "QueueName": name }));
+        if known.await.is_ok() {
+            return Err(name_conflict("AWS::SQS::Queue", &name));
+        }
+    }
+    let input = json!({ "QueueName": name, "Attributes": attributes, "tags": job.tag_map() });
+    let answer = job.call("sqs", "CreateQueue", input).await?;
+    let url = member(&answer, "QueueUrl");
+    let attributes = json!({ "Arn": job.cx.arn("sqs", &name), "QueueName": name, "QueueUrl": url });
+    Ok(physical(url, attributes, Value::Null))
+}
+
+async fn update_queue(job: &Job<'_>) -> Result<Physical, Failure> {
+    let mut changed = attributes(job);
+    // A queue has one kind of encryption, and that of SQS is the default.
+    if job.is_removed("KmsMasterKeyId") {
+        let is_managed = job.text("SqsManagedSseEnabled");
+        let is_managed = is_managed.unwrap_or_else(|| "true".to_owned());
+        changed.insert("SqsManagedSseEnabled".to_owned(), is_managed.into());
+    } else if job.text("KmsMasterKeyId").is_some()
+        && !job.given.contains_key("SqsManagedSseEnabled")
+    {
+        changed.remove("SqsManagedSseEnabled");
+    }
+    if !changed.is_empty() {
+        let input = json!({ "QueueUrl": job.id(), "Attributes": changed });
+        job.call("sqs", "SetQueueAttributes", input).await?;
+    }
+    job.unchanged().await
+}
+
+async fn set_policy(job: &Job<'_>, queue: &Value) -> Result<(), Failure> {
+    let policy = job.property("PolicyDocument").map(text);
+    let input = json!({ "QueueUrl": queue, "Attributes": { "Policy": policy } });
+    job.call("sqs", "SetQueueAttributes", input).await.map(drop)
+}
+
+async fn remove_policies(job: &Job<'_>, queues: Vec<Value>) -> Result<(), Failure> {
+    for queue in queues {
+        let input = json!({ "QueueUrl": queue, "Attributes": { "Policy": "" } });
+        job.remove("sqs", "SetQueueAttributes", input).await?;
+    }
+    Ok(())
+}
+
+/// Sets the policy of several queues. A queue that the template no longer names loses it.
+async fn queue_policy(job: &Job<'_>) -> Result<Physical, Failure> {
+    let queues = job.items("Queues");
+    let id = job.label(80);
+    let mut policy = physical(id.as_str(), json!({ "Id": id }), json!({ "Queues": [] }));
+    for (index, queue) in queues.iter().enumerate() {
+        set_policy(job, queue).await?;
+        policy
+            .handle
+            .insert("Queues".to_owned(), queues[..=index].into());
+        job.note(&policy);
+    }
+    let mut earlier = job.handle_items("Queues");
+    earlier.retain(|queue| !queues.contains(queue));
+    remove_policies(job, earlier).await?;
+    Ok(policy)
+}
+
+/// Sets the policy of one queue, whose URL is the id of the resource.
+async fn inline_policy(job: &Job<'_>) -> Result<Physical, Failure> {
+    let queue = job.text("Queue").unwrap_or_default();
+    set_policy(job, &json!(queue)).await?;
+    Ok(physical(queue, json!({}), Value::Null))
+}
+
+const READINGS: &[Reading] =
+    &[
+        Reading::new("AWS::SQS::Queue", "sqs", "GetQueueAttributes", "ListQueues")
+            .inside(&["Attributes"])
+            .named(&[], &[("Arn", "QueueArn")])
+            .tagged("ListQueueTags", "QueueUrl", "QueueUrl")
+            .completed(|_, properties| Box::pin(add_name(properties))),
+    ];
+
+const READERS: &[(&str, Reader)] = &[("AWS::SQS::QueueInlinePolicy", |job| {
+    Box::pin(read_inline_policy(job))
+})];
+
+fn tags(job: &Job<'_>, physical: &Physical) -> Option<TagTarget> {
+    let target = TagOperations {
+        format: TagFormat::Map,
+        ..TagOperations::named(
+            "sqs",
+            ["ListQueueTags", "TagQueue", "UntagQueue"],
+            "QueueUrl",
+        )
+    }
+    .of(&physical.id);
+    (job.kind == "AWS::SQS::Queue").then_some(target)
+}
+
+/// Adds the name, which is the last part of `QueueUrl`.
+async fn add_name(properties: &mut Map<String, Value>) -> Result<(), Failure> {
+    let whole = properties.get("QueueUrl").map(text).unwrap_or_default();
+    properties.insert("QueueName".to_owned(), whole.rsplit('/').next().into());
+    Ok(())
+}
+
+async fn read_inline_policy(job: &Job<'_>) -> Result<Value, Failure> {
+    let input = json!({ "QueueUrl": job.text("Queue"), "AttributeNames": ["Policy"] });
+    let policy = job
+        .fetch("sqs", "GetQueueAttributes", input, "/Attributes/Policy")
+        .await?;
+    Ok(json!({ "PolicyDocument": policy }))
+}

@@ -1,0 +1,120 @@
+//! The state of buckets. S3 answers with XML, and each setting has an address of its own.
+
+use hearth_kit::cloudformation::{Job, get_s3, is_equivalent, is_filled, text};
+use hearth_kit::{Context, Failure};
+use serde_json::{Map, Value, json};
+
+use crate::xml;
+
+/// The settings that are read: property and subresource.
+const SETTINGS: [(&str, &str); 6] = [
+    ("BucketEncryption", "encryption"),
+    ("CorsConfiguration", "cors"),
+    ("OwnershipControls", "ownershipControls"),
+    ("PublicAccessBlockConfiguration", "publicAccessBlock"),
+    ("Tags", "tagging"),
+    ("VersioningConfiguration", "versioning"),
+];
+
+/// Returns the attributes of a bucket.
+pub(super) fn attributes(region: &str, name: &str) -> Value {
+    json!({
+        "Arn": format!("arn:aws:s3:::{name}"),
+        "DomainName": format!("{name}.s3.amazonaws.com"),
+        "DualStackDomainName": format!("{name}.s3.dualstack.{region}.amazonaws.com"),
+        "RegionalDomainName": format!("{name}.s3.{region}.amazonaws.com"),
+        "WebsiteURL": format!("http://{name}.s3-website-{region}.amazonaws.com"),
+    })
+}
+
+/// Adds the settings of a bucket to its name.
+pub(super) async fn read(cx: &Context, properties: &mut Map<String, Value>) -> Result<(), Failure> {
+    let name = properties.get("BucketName").map(text).unwrap_or_default();
+    get_s3(cx, &format!("/{name}?location")).await?;
+    for (property, subresource) in SETTINGS {
+        let path = format!("/{name}?{subresource}");
+        let document = match get_s3(cx, &path).await {
+            Ok(document) => document,
+            Err(failure) if failure.is_missing() => continue,
+            Err(failure) => return Err(failure),
+        };
+        let value = match xml::read_setting(property, &document) {
+            Value::Object(mut members) if property == "Tags" => {
+                let set = members.get_mut("TagSet").map(Value::take);
+                set.and_then(|mut set| set.get_mut("Tags").map(Value::take))
+                    .unwrap_or_default()
+            }
+            value => value,
+        };
+        properties.extend(Some((property.to_owned(), value)).filter(|(_, value)| is_filled(value)));
+    }
+    if let Value::Object(attributes) = attributes(&cx.region, &name) {
+        properties.extend(attributes);
+    }
+    Ok(())
+}
+
+/// Lists the buckets of the account.
+pub(super) async fn list(cx: &Context) -> Result<Vec<Map<String, Value>>, Failure> {
+    let document = get_s3(cx, "/").await?;
+    let names = document.split("<Name>").skip(1);
+    let names = names.filter_map(|rest| Some(rest.split_once("</Name>")?.0));
+    Ok(names
+        .map(|name| Map::from_iter([("BucketName".to_owned(), name.into())]))
+        .collect())
+}
+
+/// Reads the settings that [`read`] lacks. Templates have several forms of each, so a setting is
+/// compared as the document that it becomes, and one that differs is reported in S3's form.
+pub(super) async fn read_others(job: &Job<'_>) -> Result<Value, Failure> {
+    let mut found = json!({});
+    for (property, subresource, root) in crate::buckets::SETTINGS {
+        let is_read =
+            SETTINGS.iter().any(|(known, _)| *known == property) && property != "BucketEncryption";
+        let Some(wanted) = job.property(property).filter(|_| !is_read) else {
+            continue;
+        };
+        let actual = match get_s3(job.cx, &format!("/{}?{subresource}", job.id())).await {
+            Err(failure) if failure.is_missing() => continue,
+            document => xml::read_setting(property, &document?),
+        };
+        let expected = xml::read_setting(property, &xml::bucket_setting(property, root, wanted));
+        let is_same = is_equivalent(&expected, &without_additions(&expected, actual.clone()));
+        found[property] = if is_same { wanted.clone() } else { actual };
+    }
+    if job.property("ObjectLockEnabled").is_some() {
+        let lock = get_s3(job.cx, &format!("/{}?object-lock", job.id())).await;
+        found["ObjectLockEnabled"] = lock.is_ok().into();
+    }
+    Ok(found)
+}
+
+/// Removes the members that S3 adds to a setting, such as generated ids.
+fn without_additions(expected: &Value, actual: Value) -> Value {
+    const ADDED: [&str; 3] = [
+        "BucketKeyEnabled",
+        "Id",
+        "TransitionDefaultMinimumObjectSize",
+    ];
+    match actual {
+        Value::Array(all) => {
+            let all = all.into_iter().enumerate();
+            all.map(|(index, item)| without_additions(&expected[index], item))
+                .collect()
+        }
+        Value::Object(members) => {
+            let all = members.into_iter();
+            let kept =
+                all.filter(|(name, _)| !ADDED.contains(&&**name) || !expected[name].is_null());
+            kept.map(|(name, value)| (name.clone(), without_additions(&expected[&name], value)))
+                .collect()
+        }
+        other => other,
+    }
+}
+
+pub(super) async fn read_policy(job: &Job<'_>) -> Result<Value, Failure> {
+    let bucket = job.text("Bucket").unwrap_or_default();
+    let policy = get_s3(job.cx, &format!("/{bucket}?policy")).await?;
+    Ok(json!({ "PolicyDocument": policy }))
+}

@@ -1,0 +1,223 @@
+//! The types of S3.
+
+use bytes::Bytes;
+use hearth_kit::Failure;
+use hearth_kit::cloudformation::{Job, Physical, Type, name_conflict, physical, send_s3, text};
+use http::{Method, Request};
+use serde_json::{Value, json};
+
+use super::bucket_state;
+use crate::xml;
+
+/// The settings of a bucket: the property, the subresource, and the root of the document. Versioning
+/// and Object Lock are the first two.
+pub(super) const SETTINGS: [(&str, &str, &str); 12] = [
+    (
+        "VersioningConfiguration",
+        "versioning",
+        "VersioningConfiguration",
+    ),
+    (
+        "ObjectLockConfiguration",
+        "object-lock",
+        "ObjectLockConfiguration",
+    ),
+    (
+        "OwnershipControls",
+        "ownershipControls",
+        "OwnershipControls",
+    ),
+    (
+        "PublicAccessBlockConfiguration",
+        "publicAccessBlock",
+        "PublicAccessBlockConfiguration",
+    ),
+    (
+        "BucketEncryption",
+        "encryption",
+        "ServerSideEncryptionConfiguration",
+    ),
+    ("CorsConfiguration", "cors", "CORSConfiguration"),
+    (
+        "LifecycleConfiguration",
+        "lifecycle",
+        "LifecycleConfiguration",
+    ),
+    ("LoggingConfiguration", "logging", "BucketLoggingStatus"),
+    ("WebsiteConfiguration", "website", "WebsiteConfiguration"),
+    (
+        "AccelerateConfiguration",
+        "accelerate",
+        "AccelerateConfiguration",
+    ),
+    ("Tags", "tagging", "Tagging"),
+    (
+        "NotificationConfiguration",
+        "notification",
+        "NotificationConfiguration",
+    ),
+];
+pub(super) const TYPES: &[Type] = &[
+    Type {
+        name: "AWS::S3::Bucket",
+        attributes: &[
+            "Arn",
+            "DomainName",
+            "DualStackDomainName",
+            "RegionalDomainName",
+            "WebsiteURL",
+        ],
+        create: |job| Box::pin(bucket(job)),
+        update: |job| Box::pin(bucket(job)),
+        delete: |job| {
+            Box::pin(async move {
+                let deleted = s3(job, (Method::DELETE, job.id(), ""), Bytes::new()).await;
+                deleted.or_else(|failure| {
+                    if failure.is_missing() {
+                        Ok(())
+                    } else {
+                        Err(failure)
+                    }
+                })
+            })
+        },
+    },
+    Type {
+        name: "AWS::S3::BucketPolicy",
+        attributes: &[],
+        create: |job| Box::pin(bucket_policy(job)),
+        update: |job| Box::pin(bucket_policy(job)),
+        delete: |job| {
+            Box::pin(async move {
+                let bucket = text(&job.handle("Bucket"));
+                let deleted = s3(job, (Method::DELETE, &bucket, "policy"), Bytes::new()).await;
+                deleted.or_else(|failure| {
+                    if failure.is_missing() {
+                        Ok(())
+                    } else {
+                        Err(failure)
+                    }
+                })
+            })
+        },
+    },
+];
+
+/// Sends a request about a bucket: method, bucket and subresource.
+async fn s3(
+    job: &Job<'_>,
+    (method, bucket, subresource): (Method, &str, &str),
+    body: Bytes,
+) -> Result<(), Failure> {
+    let query = if subresource.is_empty() {
+        String::new()
+    } else {
+        format!("?{subresource}")
+    };
+    let request = Request::builder()
+        .method(method)
+        .uri(format!("/{bucket}{query}"));
+    let request = request.header("content-type", "application/xml");
+    // S3 wants to know that documents arrive whole.
+    let request = match body.is_empty() {
+        true => request.body(body),
+        false => request
+            .header("x-amz-checksum-sha256", xml::checksum(&body))
+            .body(body),
+    };
+    send_s3(job.cx, request).await.map(drop)
+}
+
+async fn bucket(job: &Job<'_>) -> Result<Physical, Failure> {
+    let name = match job.before {
+        Some(before) => before.id.clone(),
+        None => job
+            .text("BucketName")
+            .unwrap_or_else(|| job.name("", 63).to_lowercase()),
+    };
+    if job.before.is_none() {
+        // An owner may create a bucket twice, and the stack would take one over that it did not make.
+        let place = (Method::HEAD, name.as_str(), "");
+        if !job.is_own("BucketName") && s3(job, place, Bytes::new()).await.is_ok() {
+            return Err(name_conflict("AWS::S3::Bucket", &name));
+        }
+        let made = s3(job, (Method::PUT, &name, ""), Bytes::new()).await;
+        match made {
+            Err(failure) if failure.is_taken() && job.is_own("BucketName") => {}
+            made => made?,
+        }
+    }
+    job.note(&physical(name.as_str(), Value::Null, Value::Null));
+    settings(job, &name).await?;
+    let attributes = bucket_state::attributes(&job.cx.region, &name);
+    Ok(physical(name, attributes, Value::Null))
+}
+
+/// Sets the settings of a bucket that changed.
+async fn settings(job: &Job<'_>, name: &str) -> Result<(), Failure> {
+    if job.is_due("ObjectLockEnabled") && job.text("ObjectLockEnabled").as_deref() == Some("true") {
+        enable_object_lock(job, name).await?;
+    }
+    for (property, subresource, root) in SETTINGS {
+        let value = match property {
+            "Tags" => Some(job.tag_list()).filter(|tags| !tags.is_null()),
+            _ => job.property(property).cloned(),
+        };
+        if !job.changed.contains(property) && (job.before.is_some() || value.is_none()) {
+            continue;
+        }
+        let is_reset = !job.given.contains_key(property) && (property != "Tags" || value.is_none());
+        // A reset must not enable Object Lock, which cannot be disabled again.
+        if is_reset && subresource == "object-lock" && !has_object_lock(job, name).await? {
+            continue;
+        }
+        let result = match value {
+            Some(value) => {
+                let document = xml::bucket_setting(property, root, &value);
+                s3(job, (Method::PUT, name, subresource), document.into()).await
+            }
+            None => s3(job, (Method::DELETE, name, subresource), Bytes::new()).await,
+        };
+        match result {
+            // A server without a setting has nothing to reset.
+            Err(failure) if failure.status == 501 && is_reset => {}
+            Err(failure) if failure.status == 501 => {
+                let text = format!("The S3 server does not implement {property}.");
+                return Err(Failure::new(failure.code, text, failure.status));
+            }
+            result => result?,
+        }
+    }
+    Ok(())
+}
+
+async fn has_object_lock(job: &Job<'_>, name: &str) -> Result<bool, Failure> {
+    match s3(job, (Method::GET, name, "object-lock"), Bytes::new()).await {
+        Err(failure) if failure.is_missing() || failure.status == 501 => Ok(false),
+        result => result.map(|()| true),
+    }
+}
+
+/// Enables Object Lock, and the versioning that it needs.
+async fn enable_object_lock(job: &Job<'_>, name: &str) -> Result<(), Failure> {
+    if has_object_lock(job, name).await? {
+        return Ok(());
+    }
+    for (setting, member) in SETTINGS.iter().zip(["Status", "ObjectLockEnabled"]) {
+        let (property, subresource, root) = *setting;
+        let document = xml::bucket_setting(property, root, &json!({ member: "Enabled" }));
+        s3(job, (Method::PUT, name, subresource), document.into()).await?;
+    }
+    Ok(())
+}
+
+async fn bucket_policy(job: &Job<'_>) -> Result<Physical, Failure> {
+    let bucket = job.text("Bucket").unwrap_or_default();
+    let policy = job.property("PolicyDocument").map(text).unwrap_or_default();
+    s3(job, (Method::PUT, &bucket, "policy"), policy.into()).await?;
+    Ok(physical(
+        bucket.as_str(),
+        Value::Null,
+        json!({ "Bucket": bucket }),
+    ))
+}

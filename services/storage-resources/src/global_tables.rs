@@ -1,0 +1,95 @@
+//! `AWS::DynamoDB::GlobalTable`: a table with replicas. A cluster is one region, so that the replica of
+//! this region is the table.
+
+use std::sync::Mutex;
+
+use hearth_kit::Failure;
+use hearth_kit::cloudformation::{Job, Physical, Type, reconcile_tags, text};
+use serde_json::{Map, Value, json};
+
+use super::tables::{table, update_table};
+
+pub(super) const TYPES: &[Type] = &[Type {
+    name: "AWS::DynamoDB::GlobalTable",
+    attributes: &["Arn", "StreamArn"],
+    create: |job| Box::pin(as_table(job)),
+    update: |job| Box::pin(as_table(job)),
+    delete: |job| {
+        Box::pin(async move {
+            let input = json!({ "TableName": job.id() });
+            job.remove("dynamodb", "DeleteTable", input).await
+        })
+    },
+}];
+
+/// Returns the properties of the table that a global table has in a region.
+///
+/// # Errors
+/// The template has no replica for this region alone.
+fn of_region(properties: &Map<String, Value>, region: &str) -> Result<Map<String, Value>, Failure> {
+    let replicas = properties.get("Replicas").and_then(Value::as_array);
+    let replicas = replicas.map(Vec::as_slice).unwrap_or_default();
+    let own = match replicas {
+        [Value::Object(own)] if own.get("Region").map(text).as_deref() == Some(region) => own,
+        _ => {
+            let text = format!("A table has one replica here, in the region {region}.");
+            return Err(Failure::new("ValidationException", text, 400));
+        }
+    };
+    let mut table = properties.clone();
+    table.remove("Replicas");
+    table.extend(own.clone().into_iter().filter(|(name, _)| name != "Region"));
+    // The capacity is in two places, with rules for scaling in both.
+    let reads = own.get("ReadProvisionedThroughputSettings");
+    let writes = properties.get("WriteProvisionedThroughputSettings");
+    if let (Some(reads), Some(writes)) = (reads, writes) {
+        let least = |settings: &Value, fixed: &str, scaling: &str| {
+            let scaled = settings
+                .get(scaling)
+                .and_then(|rules| rules.get("MinCapacity"));
+            settings.get(fixed).or(scaled).cloned()
+        };
+        let throughput = json!({
+            "ReadCapacityUnits": least(reads, "ReadCapacityUnits", "ReadCapacityAutoScalingSettings"),
+            "WriteCapacityUnits": least(writes, "WriteCapacityUnits", "WriteCapacityAutoScalingSettings"),
+        });
+        table.insert("ProvisionedThroughput".to_owned(), throughput);
+    }
+    Ok(table)
+}
+
+async fn as_table(job: &Job<'_>) -> Result<Physical, Failure> {
+    let mut changed = job.changed.clone();
+    if changed.contains("Replicas") {
+        let of_replica = ["PointInTimeRecoverySpecification", "Tags"];
+        changed.extend(of_replica.map(str::to_owned));
+    }
+    if job
+        .property("Replicas")
+        .is_some_and(|all| all[0].get("ResourcePolicy").is_some())
+    {
+        return Err(Failure::new(
+            "InvalidRequest",
+            "Hearth does not support ResourcePolicy.",
+            400,
+        ));
+    }
+    let table_job = Job {
+        properties: of_region(&job.properties, &job.cx.region)?,
+        given: job.given.clone(),
+        changed,
+        begun: Mutex::default(),
+        ..*job
+    };
+    let made = match job.before {
+        None => table(&table_job).await,
+        Some(_) => update_table(&table_job).await,
+    };
+    if let Some(begun) = table_job.take_begun() {
+        job.note(&begun);
+    }
+    // The tags are in the replica.
+    let physical = made?;
+    reconcile_tags(&table_job, &physical).await?;
+    Ok(physical)
+}

@@ -1,0 +1,161 @@
+//! CloudFormation's resource types of S3, DynamoDB and Kinesis. They call the configured servers, which
+//! may be the embedded ones.
+
+mod bucket_state;
+mod buckets;
+mod global_tables;
+mod streams;
+mod tables;
+mod xml;
+
+use hearth_kit::Failure;
+use hearth_kit::cloudformation::{
+    Job, Physical, Provider, Reader, Reading, TagFormat, TagOperations, TagTarget, items, text,
+};
+use serde_json::{Value, json};
+
+/// The types for CloudFormation.
+pub static PROVIDER: Provider = Provider::new(
+    &[
+        buckets::TYPES,
+        global_tables::TYPES,
+        streams::TYPES,
+        tables::TYPES,
+    ],
+    include_str!("../resource-schemas.json"),
+    include_str!("../resource-rules.json"),
+)
+.with_readings(READINGS)
+.with_readers(READERS)
+.with_tags(tags);
+
+const READINGS: &[Reading] = &[
+    Reading::new(
+        "AWS::DynamoDB::Table",
+        "dynamodb",
+        "DescribeTable",
+        "ListTables",
+    )
+    .inside(&["Table", "Table.BillingModeSummary"])
+    .named(
+        &[],
+        &[("Arn", "TableArn"), ("StreamArn", "LatestStreamArn")],
+    )
+    .tagged("ListTagsOfResource", "ResourceArn", "Arn"),
+    Reading::new(
+        "AWS::Kinesis::Stream",
+        "kinesis",
+        "DescribeStreamSummary",
+        "ListStreams",
+    )
+    .inside(&["StreamDescriptionSummary"])
+    .named(
+        &[("Name", "StreamName")],
+        &[
+            ("Name", "StreamName"),
+            ("Arn", "StreamARN"),
+            ("ShardCount", "OpenShardCount"),
+        ],
+    ),
+    Reading::new(
+        "AWS::Kinesis::StreamConsumer",
+        "kinesis",
+        "DescribeStreamConsumer",
+        "ListStreamConsumers",
+    )
+    .inside(&["ConsumerDescription"]),
+    Reading::new("AWS::S3::Bucket", "s3", "", "")
+        .completed(|cx, properties| Box::pin(bucket_state::read(cx, properties)))
+        .listed(|cx| Box::pin(bucket_state::list(cx))),
+];
+
+const READERS: &[(&str, Reader)] = &[
+    ("AWS::DynamoDB::GlobalTable", |job| {
+        Box::pin(read_table(job))
+    }),
+    ("AWS::DynamoDB::Table", |job| Box::pin(read_table(job))),
+    ("AWS::Kinesis::Stream", |job| Box::pin(read_stream(job))),
+    ("AWS::S3::Bucket", |job| {
+        Box::pin(bucket_state::read_others(job))
+    }),
+    ("AWS::S3::BucketPolicy", |job| {
+        Box::pin(bucket_state::read_policy(job))
+    }),
+];
+
+fn tags(job: &Job<'_>, physical: &Physical) -> Option<TagTarget> {
+    let of_streams = TagOperations {
+        format: TagFormat::Map,
+        is_set_by_creation: false,
+        ..TagOperations::named(
+            "kinesis",
+            [
+                "ListTagsForStream",
+                "AddTagsToStream",
+                "RemoveTagsFromStream",
+            ],
+            "StreamName",
+        )
+    };
+    let of_tables = TagOperations::listed_by("dynamodb", "ListTagsOfResource", "ResourceArn");
+    match job.kind {
+        "AWS::DynamoDB::GlobalTable" | "AWS::DynamoDB::Table" => {
+            Some(of_tables.of(&physical.attribute("Arn")))
+        }
+        "AWS::Kinesis::Stream" => Some(of_streams.of(&physical.id)),
+        _ => None,
+    }
+}
+
+async fn read_table(job: &Job<'_>) -> Result<Value, Failure> {
+    let named = json!({ "TableName": job.id() });
+    let mut table = job
+        .fetch("dynamodb", "DescribeTable", named.clone(), "/Table")
+        .await?;
+    table["BillingMode"] = table["BillingModeSummary"]["BillingMode"]
+        .as_str()
+        .unwrap_or("PROVISIONED")
+        .into();
+    table["TableClass"] = table["TableClassSummary"]["TableClass"]
+        .as_str()
+        .unwrap_or("STANDARD")
+        .into();
+    let encryption = &table["SSEDescription"];
+    table["SSESpecification"] = json!({ "SSEEnabled": encryption["Status"] == "ENABLED", "SSEType": encryption["SSEType"] });
+    if table["StreamSpecification"]["StreamEnabled"] != true {
+        table["StreamSpecification"] = Value::Null;
+    }
+    if let Some(wanted) = job.property("TimeToLiveSpecification") {
+        let expiry = job
+            .fetch(
+                "dynamodb",
+                "DescribeTimeToLive",
+                named,
+                "/TimeToLiveDescription",
+            )
+            .await?;
+        let is_enabled = text(&expiry["TimeToLiveStatus"]).starts_with("ENABL");
+        let attribute = if is_enabled { &expiry } else { wanted };
+        table["TimeToLiveSpecification"] =
+            json!({ "Enabled": is_enabled, "AttributeName": attribute["AttributeName"] });
+    }
+    Ok(table)
+}
+
+async fn read_stream(job: &Job<'_>) -> Result<Value, Failure> {
+    let input = json!({ "StreamName": job.id() });
+    let stream = job
+        .fetch(
+            "kinesis",
+            "DescribeStreamSummary",
+            input,
+            "/StreamDescriptionSummary",
+        )
+        .await?;
+    let metrics = &stream["EnhancedMonitoring"][0]["ShardLevelMetrics"];
+    let has_all = job.items("DesiredShardLevelMetrics") == ["ALL"] && items(metrics).count() >= 7;
+    Ok(json!({
+        "DesiredShardLevelMetrics": if has_all { json!(["ALL"]) } else { metrics.clone() },
+        "StreamEncryption": { "EncryptionType": stream["EncryptionType"], "KeyId": stream["KeyId"] },
+    }))
+}

@@ -1,0 +1,156 @@
+//! The types of Kinesis.
+
+use hearth_kit::Failure;
+use hearth_kit::cloudformation::{Job, Physical, Type, physical, text};
+use serde_json::{Value, json};
+
+use super::tables::{LOOK_EVERY, LOOKS_MAX};
+
+const SERVICE: &str = "kinesis";
+
+pub(super) const TYPES: &[Type] = &[
+    Type {
+        name: "AWS::Kinesis::Stream",
+        attributes: &["Arn"],
+        create: |job| Box::pin(stream(job)),
+        update: |job| Box::pin(stream(job)),
+        delete: |job| {
+            Box::pin(async move {
+                let input = json!({ "StreamName": job.id(), "EnforceConsumerDeletion": true });
+                job.remove("kinesis", "DeleteStream", input).await
+            })
+        },
+    },
+    Type {
+        name: "AWS::Kinesis::StreamConsumer",
+        attributes: &[
+            "ConsumerARN",
+            "ConsumerName",
+            "ConsumerStatus",
+            "ConsumerCreationTimestamp",
+            "StreamARN",
+        ],
+        create: |job| Box::pin(consumer(job)),
+        update: |job| Box::pin(job.unchanged()),
+        delete: |job| {
+            Box::pin(async move {
+                job.remove(
+                    "kinesis",
+                    "DeregisterStreamConsumer",
+                    json!({ "ConsumerARN": job.id() }),
+                )
+                .await
+            })
+        },
+    },
+];
+
+/// Waits until a stream is active, and returns its summary.
+async fn active(job: &Job<'_>, name: &str) -> Result<Value, Failure> {
+    for _ in 0..LOOKS_MAX {
+        let input = json!({ "StreamName": name });
+        let mut response = job.call(SERVICE, "DescribeStreamSummary", input).await?;
+        let summary = response
+            .remove("StreamDescriptionSummary")
+            .unwrap_or_default();
+        if summary["StreamStatus"] == "ACTIVE" {
+            return Ok(summary);
+        }
+        job.cx.platform.wait(LOOK_EVERY).await;
+    }
+    let text = format!("The stream {name} is not ready in time.");
+    Err(Failure::new("NotStabilized", text, 400))
+}
+
+fn number(job: &Job<'_>, property: &str) -> Option<u64> {
+    job.text(property).and_then(|text| text.trim().parse().ok())
+}
+
+/// Creates a stream if it is new, and reconciles it.
+async fn stream(job: &Job<'_>) -> Result<Physical, Failure> {
+    let name = job.id_or_name("Name", 128);
+    if job.before.is_none() {
+        let mut input = json!({ "StreamName": name });
+        match (number(job, "ShardCount"), job.property("StreamModeDetails")) {
+            (None, Some(mode)) => input["StreamModeDetails"] = mode.clone(),
+            (shards, _) => input["ShardCount"] = shards.unwrap_or(1).into(),
+        }
+        match job.call(SERVICE, "CreateStream", input).await {
+            Err(failure) if failure.is_taken() && job.is_own("Name") => {}
+            response => drop(response?),
+        }
+    }
+    job.note(&physical(name.as_str(), Value::Null, Value::Null));
+    let summary = active(job, &name).await?;
+    for (operation, mut input) in changes(job, &summary) {
+        if input.get("StreamARN").is_none() {
+            input["StreamName"] = name.as_str().into();
+        }
+        job.call(SERVICE, operation, input).await?;
+        active(job, &name).await?;
+    }
+    let attributes = json!({ "Arn": summary["StreamARN"] });
+    Ok(physical(name, attributes, Value::Null))
+}
+
+/// Returns the calls that lead from the summary of a stream to its desired state.
+fn changes(job: &Job<'_>, current: &Value) -> Vec<(&'static str, Value)> {
+    let mut calls = Vec::new();
+    let mode = job
+        .property("StreamModeDetails")
+        .filter(|_| job.changed.contains("StreamModeDetails"));
+    if let Some(mode) = mode.filter(|mode| **mode != current["StreamModeDetails"]) {
+        let input = json!({ "StreamARN": current["StreamARN"], "StreamModeDetails": mode });
+        calls.push(("UpdateStreamMode", input));
+    }
+    let shards = number(job, "ShardCount").filter(|_| job.changed.contains("ShardCount"));
+    if let Some(shards) = shards.filter(|shards| current["OpenShardCount"] != *shards) {
+        let input = json!({ "TargetShardCount": shards, "ScalingType": "UNIFORM_SCALING" });
+        calls.push(("UpdateShardCount", input));
+    }
+    let hours = number(job, "RetentionPeriodHours");
+    let input = json!({ "RetentionPeriodHours": hours });
+    match hours.zip(current["RetentionPeriodHours"].as_u64()) {
+        Some((new, old)) if new > old => calls.push(("IncreaseStreamRetentionPeriod", input)),
+        Some((new, old)) if new < old => calls.push(("DecreaseStreamRetentionPeriod", input)),
+        _ => {}
+    }
+    match job.property("StreamEncryption") {
+        Some(wanted) if job.is_due("StreamEncryption") => {
+            calls.push(("StartStreamEncryption", wanted.clone()));
+        }
+        None if job.is_removed("StreamEncryption") && current["EncryptionType"] == "KMS" => {
+            let input = json!({ "EncryptionType": "KMS", "KeyId": current["KeyId"] });
+            calls.push(("StopStreamEncryption", input));
+        }
+        _ => {}
+    }
+    if job.changed.contains("DesiredShardLevelMetrics") {
+        calls.push((
+            "DisableEnhancedMonitoring",
+            json!({ "ShardLevelMetrics": ["ALL"] }),
+        ));
+    }
+    let metrics = job.items("DesiredShardLevelMetrics");
+    if job.is_due("DesiredShardLevelMetrics") && !metrics.is_empty() {
+        calls.push((
+            "EnableEnhancedMonitoring",
+            json!({ "ShardLevelMetrics": metrics }),
+        ));
+    }
+    calls
+}
+
+async fn consumer(job: &Job<'_>) -> Result<Physical, Failure> {
+    let input =
+        json!({ "StreamARN": job.text("StreamARN"), "ConsumerName": job.text("ConsumerName") });
+    let answer = job.call("kinesis", "RegisterStreamConsumer", input).await?;
+    let found = answer.get("Consumer").cloned().unwrap_or_default();
+    let mut attributes = found.clone();
+    attributes["StreamARN"] = job.text("StreamARN").into();
+    Ok(physical(
+        found.get("ConsumerARN").map(text).unwrap_or_default(),
+        attributes,
+        Value::Null,
+    ))
+}

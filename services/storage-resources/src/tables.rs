@@ -1,0 +1,356 @@
+//! The types of DynamoDB.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use hearth_kit::Failure;
+use hearth_kit::cloudformation::{Job, Physical, Type, member, physical, text};
+use serde_json::{Map, Value, json};
+
+/// The pause between two looks at a table or a stream that is being made.
+pub(super) const LOOK_EVERY: Duration = Duration::from_millis(100);
+/// The most looks: ten minutes.
+pub(super) const LOOKS_MAX: u32 = 6_000;
+/// The members of tables that are numbers. Templates may write them as texts.
+const NUMBERS: [&str; 4] = [
+    "ReadCapacityUnits",
+    "WriteCapacityUnits",
+    "MaxReadRequestUnits",
+    "MaxWriteRequestUnits",
+];
+/// The properties of a table that `CreateTable` takes as they are.
+const OF_TABLES: [&str; 9] = [
+    "AttributeDefinitions",
+    "BillingMode",
+    "DeletionProtectionEnabled",
+    "GlobalSecondaryIndexes",
+    "KeySchema",
+    "LocalSecondaryIndexes",
+    "OnDemandThroughput",
+    "ProvisionedThroughput",
+    "TableClass",
+];
+
+pub(super) const TYPES: &[Type] = &[Type {
+    name: "AWS::DynamoDB::Table",
+    attributes: &["Arn", "StreamArn"],
+    create: |job| Box::pin(table(job)),
+    update: |job| Box::pin(update_table(job)),
+    delete: |job| {
+        Box::pin(async move {
+            job.remove("dynamodb", "DeleteTable", json!({ "TableName": job.id() }))
+                .await
+        })
+    },
+}];
+
+/// Converts the texts of some members to numbers.
+fn with_numbers(value: Value) -> Value {
+    match value {
+        Value::Array(items) => items.into_iter().map(with_numbers).collect(),
+        Value::Object(members) => {
+            let member = |(name, value): (String, Value)| {
+                let number = NUMBERS
+                    .contains(&name.as_str())
+                    .then(|| text(&value).trim().parse::<i64>().ok());
+                let value = number
+                    .flatten()
+                    .map_or_else(|| with_numbers(value), Value::from);
+                (name, value)
+            };
+            members.into_iter().map(member).collect()
+        }
+        other => other,
+    }
+}
+
+/// Returns the parts of a table's properties that have another form in the operations.
+fn table_input(job: &Job<'_>, name: &str) -> Map<String, Value> {
+    let own = job
+        .properties
+        .iter()
+        .filter(|(name, _)| OF_TABLES.contains(&name.as_str()));
+    let mut input: Map<String, Value> = own
+        .map(|(name, value)| (name.clone(), with_numbers(value.clone())))
+        .collect();
+    input.insert("TableName".to_owned(), name.into());
+    if let Some(stream) = job.property("StreamSpecification") {
+        let stream =
+            json!({ "StreamEnabled": true, "StreamViewType": stream.get("StreamViewType") });
+        input.insert("StreamSpecification".to_owned(), stream);
+    }
+    if let Some(encryption) = job.property("SSESpecification") {
+        let enabled = encryption.get("SSEEnabled").map(text).as_deref() == Some("true");
+        let mut settings = json!({ "Enabled": enabled });
+        if let Some(key) = encryption.get("KMSMasterKeyId").filter(|_| enabled) {
+            settings["SSEType"] = "KMS".into();
+            settings["KMSMasterKeyId"] = key.clone();
+        }
+        input.insert("SSESpecification".to_owned(), settings);
+    }
+    input
+}
+
+pub(super) async fn table(job: &Job<'_>) -> Result<Physical, Failure> {
+    let name = job.name("TableName", 255);
+    let mut input = table_input(job, &name);
+    let tags = job.tag_list();
+    if tags.as_array().is_some_and(|tags| !tags.is_empty()) {
+        input.insert("Tags".to_owned(), tags);
+    }
+    match job
+        .call("dynamodb", "CreateTable", Value::Object(input))
+        .await
+    {
+        Err(failure) if failure.is_taken() && job.is_own("TableName") => {}
+        made => drop(made?),
+    }
+    job.note(&physical(name.as_str(), Value::Null, Value::Null));
+    table_settings(job, &name).await
+}
+
+/// Waits until a table is ready, sets what has an operation of its own, and returns its record.
+async fn table_settings(job: &Job<'_>, name: &str) -> Result<Physical, Failure> {
+    let table = active_table(job, name).await?;
+    if job.is_due("TimeToLiveSpecification") {
+        time_to_live(job, name).await?;
+    }
+    if job.is_due("PointInTimeRecoverySpecification") {
+        let off = json!({ "PointInTimeRecoveryEnabled": false });
+        let recovery = job
+            .property("PointInTimeRecoverySpecification")
+            .unwrap_or(&off);
+        let input = json!({ "TableName": name, "PointInTimeRecoverySpecification": recovery });
+        match job.call("dynamodb", "UpdateContinuousBackups", input).await {
+            // Servers other than AWS's have backups of their own.
+            Err(failure) if failure.code.contains("Unknown") || failure.status == 501 => {}
+            made => drop(made?),
+        }
+    }
+    let attributes = json!({ "Arn": member(&table, "TableArn"), "StreamArn": member(&table, "LatestStreamArn") });
+    Ok(physical(name, attributes, Value::Null))
+}
+
+/// Reconciles the expiry of items. The service rejects a call that changes nothing, and another
+/// attribute while one is in use.
+async fn time_to_live(job: &Job<'_>, name: &str) -> Result<(), Failure> {
+    let rule = job.property("TimeToLiveSpecification");
+    let rule = rule.filter(|rule| text(&rule["Enabled"]) == "true");
+    let wanted = rule.map(|rule| &rule["AttributeName"]);
+    let mut current = Value::Null;
+    if job.before.is_some() || job.may_exist {
+        let input = json!({ "TableName": name });
+        let mut response = job.call("dynamodb", "DescribeTimeToLive", input).await?;
+        current = response.remove("TimeToLiveDescription").unwrap_or_default();
+    }
+    let is_enabled = text(&current["TimeToLiveStatus"]).starts_with("ENABL");
+    let current = is_enabled.then(|| &current["AttributeName"]);
+    if current == wanted {
+        return Ok(());
+    }
+    for (attribute, is_enabled) in [(current, false), (wanted, true)] {
+        if let Some(attribute) = attribute {
+            let rule = json!({ "Enabled": is_enabled, "AttributeName": attribute });
+            let input = json!({ "TableName": name, "TimeToLiveSpecification": rule });
+            job.call("dynamodb", "UpdateTimeToLive", input).await?;
+        }
+    }
+    Ok(())
+}
+
+async fn active_table(job: &Job<'_>, name: &str) -> Result<Map<String, Value>, Failure> {
+    for _ in 0..LOOKS_MAX {
+        let answer = job
+            .call("dynamodb", "DescribeTable", json!({ "TableName": name }))
+            .await?;
+        let table = answer
+            .get("Table")
+            .and_then(Value::as_object)
+            .cloned()
+            .unwrap_or_default();
+        let indexes = table
+            .get("GlobalSecondaryIndexes")
+            .and_then(Value::as_array);
+        let mut indexes = indexes.into_iter().flatten();
+        let is_ready = |index: &Value| {
+            index
+                .get("IndexStatus")
+                .map(text)
+                .is_none_or(|status| status == "ACTIVE")
+        };
+        if member(&table, "TableStatus") == "ACTIVE" && indexes.all(is_ready) {
+            return Ok(table);
+        }
+        job.cx.platform.wait(LOOK_EVERY).await;
+    }
+    Err(Failure::new(
+        "NotStabilized",
+        format!("The table {name} is not ready in time."),
+        400,
+    ))
+}
+
+/// Reads a table, and changes what differs from the desired state.
+pub(super) async fn update_table(job: &Job<'_>) -> Result<Physical, Failure> {
+    let name = job.id();
+    let current = Value::Object(active_table(job, name).await?);
+    let desired = Value::Object(table_input(job, name));
+    let (deletions, creations) = index_changes(job, &current, &desired)?;
+    let changes = deletions.into_iter();
+    let changes = changes.chain(capacity_change(job, &current, &desired));
+    let changes = changes.chain(creations);
+    for mut change in changes
+        .chain(setting_changes(job, &current, &desired))
+        .collect::<Vec<_>>()
+    {
+        change["TableName"] = name.into();
+        let ends_encryption = change["SSESpecification"]["Enabled"] == false;
+        match job.call("dynamodb", "UpdateTable", change).await {
+            // A server that cannot change the encryption sees a call without changes.
+            Err(failure) if ends_encryption && failure.message.starts_with("At least one of") => {}
+            response => drop(response?),
+        }
+        active_table(job, name).await?;
+    }
+    table_settings(job, name).await
+}
+
+/// Returns the changes of settings, one for each call.
+fn setting_changes(job: &Job<'_>, current: &Value, desired: &Value) -> Vec<Value> {
+    let mut changes = Vec::new();
+    let is_protected = desired["DeletionProtectionEnabled"] == true;
+    // A global table has some settings in its replica.
+    let is_changed = |name: &str| job.changed.contains(name) || job.changed.contains("Replicas");
+    if is_changed("DeletionProtectionEnabled")
+        && is_protected != (current["DeletionProtectionEnabled"] == true)
+    {
+        changes.push(json!({ "DeletionProtectionEnabled": is_protected }));
+    }
+    let class = current["TableClassSummary"]["TableClass"].as_str();
+    let wanted = desired["TableClass"].as_str().unwrap_or("STANDARD");
+    if is_changed("TableClass") && wanted != class.unwrap_or("STANDARD") {
+        changes.push(json!({ "TableClass": wanted }));
+    }
+    let is_encrypted = desired["SSESpecification"]["Enabled"] == true;
+    let key = current["SSEDescription"]["KMSMasterKeyArn"]
+        .as_str()
+        .unwrap_or_default();
+    let wanted_key = desired["SSESpecification"]["KMSMasterKeyId"].as_str();
+    if job.changed.contains("SSESpecification") {
+        if wanted_key.is_some_and(|wanted| !key.ends_with(wanted)) {
+            changes.push(json!({ "SSESpecification": desired["SSESpecification"] }));
+        } else if is_encrypted != (current["SSEDescription"]["Status"] == "ENABLED") {
+            changes.push(json!({ "SSESpecification": { "Enabled": is_encrypted } }));
+        }
+    }
+    if job.changed.contains("OnDemandThroughput") && desired["BillingMode"] == "PAY_PER_REQUEST" {
+        // The service keeps a limit that it does not get, and -1 removes one.
+        let limit = |name: &str| desired["OnDemandThroughput"][name].as_i64().unwrap_or(-1);
+        let limits = NUMBERS[2..]
+            .iter()
+            .map(|name| ((*name).to_owned(), limit(name).into()));
+        changes.push(json!({ "OnDemandThroughput": limits.collect::<Map<String, Value>>() }));
+    }
+    let view = |table: &Value| {
+        let stream = &table["StreamSpecification"];
+        (stream["StreamEnabled"] == true).then(|| stream["StreamViewType"].clone())
+    };
+    // The records of a stream keep their form, so another view needs a new stream.
+    if job.changed.contains("StreamSpecification") && view(current) != view(desired) {
+        changes.extend(
+            view(current).map(|_| json!({ "StreamSpecification": { "StreamEnabled": false } })),
+        );
+        changes.extend(
+            view(desired).map(|_| json!({ "StreamSpecification": desired["StreamSpecification"] })),
+        );
+    }
+    changes
+}
+
+/// Returns the global indexes of a table.
+fn indexes(table: &Value) -> &[Value] {
+    let all = table["GlobalSecondaryIndexes"].as_array();
+    all.map_or(&[], Vec::as_slice)
+}
+
+fn same_index<'t>(table: &'t Value, index: &Value) -> Option<&'t Value> {
+    let mut all = indexes(table).iter();
+    all.find(|other| other["IndexName"] == index["IndexName"])
+}
+
+/// Returns the change of the billing mode and of the capacities, which the service takes together.
+fn capacity_change(job: &Job<'_>, current: &Value, desired: &Value) -> Option<Value> {
+    let mut change = Map::new();
+    let mode = desired["BillingMode"].as_str().unwrap_or("PROVISIONED");
+    let old_mode = current["BillingModeSummary"]["BillingMode"].as_str();
+    if job.changed.contains("BillingMode") && mode != old_mode.unwrap_or("PROVISIONED") {
+        change.insert("BillingMode".to_owned(), mode.into());
+    }
+    let is_new_mode = !change.is_empty();
+    let differs = |old: &Value, new: &Value| {
+        let (old, new) = (&old["ProvisionedThroughput"], &new["ProvisionedThroughput"]);
+        let is_other = NUMBERS[..2].iter().any(|name| old[name] != new[name]);
+        mode == "PROVISIONED" && !new.is_null() && (is_new_mode || is_other)
+    };
+    if differs(current, desired) {
+        let throughput = desired["ProvisionedThroughput"].clone();
+        change.insert("ProvisionedThroughput".to_owned(), throughput);
+    }
+    let update = |new: &Value| {
+        same_index(current, new).filter(|old| differs(old, new))?;
+        Some(
+            json!({ "Update": { "IndexName": new["IndexName"], "ProvisionedThroughput": new["ProvisionedThroughput"] } }),
+        )
+    };
+    let updates: Vec<Value> = indexes(desired).iter().filter_map(update).collect();
+    if !updates.is_empty() {
+        change.insert("GlobalSecondaryIndexUpdates".to_owned(), updates.into());
+    }
+    (!change.is_empty()).then(|| change.into())
+}
+
+/// Returns the deletions and the creations of indexes, one for each call.
+///
+/// # Errors
+/// An index has other keys or another projection, which the service cannot change.
+fn index_changes(
+    job: &Job<'_>,
+    current: &Value,
+    desired: &Value,
+) -> Result<(Vec<Value>, Vec<Value>), Failure> {
+    let (mut deletions, mut creations) = (Vec::new(), Vec::new());
+    if !job.changed.contains("GlobalSecondaryIndexes") {
+        return Ok((deletions, creations));
+    }
+    let layout = |index: &Value| {
+        let others = index["Projection"]["NonKeyAttributes"].as_array();
+        let others: BTreeSet<String> = others.into_iter().flatten().map(text).collect();
+        json!([
+            index["KeySchema"],
+            index["Projection"]["ProjectionType"],
+            others
+        ])
+    };
+    for old in indexes(current)
+        .iter()
+        .filter(|old| same_index(desired, old).is_none())
+    {
+        let update = json!({ "Delete": { "IndexName": old["IndexName"] } });
+        deletions.push(json!({ "GlobalSecondaryIndexUpdates": [update] }));
+    }
+    for new in indexes(desired) {
+        match same_index(current, new) {
+            None => creations.push(json!({
+                "AttributeDefinitions": desired["AttributeDefinitions"],
+                "GlobalSecondaryIndexUpdates": [{ "Create": new }],
+            })),
+            // An earlier release has ignored such changes, and a rollback must succeed.
+            Some(old) if layout(old) == layout(new) || job.stack.is_rollback => {}
+            Some(_) => {
+                let text = "Cannot update GSI's properties other than Provisioned Throughput and Contributor Insights Specification. You can create a new GSI with a different name.";
+                return Err(Failure::new("InvalidRequest", text, 400));
+            }
+        }
+    }
+    Ok((deletions, creations))
+}
