@@ -535,7 +535,7 @@ APIS = [
         "Throttle": ({"RateLimit": 1, "BurstLimit": 2}, {"RateLimit": 3}), "UsagePlanName": TEXTS,
     }, support={**DEPLOYED, "S": resource("ApiGateway::Stage", RestApiId=ref("A"), DeploymentId=ref("D"), StageName="live")}, poison={}),
     Case("ApiGatewayV2::Api", {"Name": "api", "ProtocolType": "HTTP"}, lambda api, id, _: (
-        api("apigatewayv2").get_api(ApiId=id), [route["RouteKey"] for route in api("apigatewayv2").get_routes(ApiId=id)["Items"]]), {
+        api("apigatewayv2").get_api(ApiId=id), sorted(route["RouteKey"] for route in api("apigatewayv2").get_routes(ApiId=id)["Items"])), {
         "Body": (openapi("/b"), openapi("/c")), "CorsConfiguration": ({"AllowOrigins": ["*"], "MaxAge": 5}, {"AllowMethods": ["GET"]}),
         "Description": TEXTS, "DisableExecuteApiEndpoint": ON, "IpAddressType": ("dualstack",), "Name": TEXTS, "Tags": TAG_MAPS, "Version": TEXTS,
     }, needs={"Body": {"Body": openapi("/a")}}, poison={"Body": "invalid"}, skipped={
@@ -666,25 +666,198 @@ OTHERS = [
          skipped={PARENT: "LogGroupName", MISSING: "ApplyOnTransformedLogs EmitSystemFields FieldSelectionCriteria", "no case yet": "RoleArn"}),
 ]
 
-CASES = {case.kind: case for case in LAMBDA + DATA + ACCESS + EVENTS + APIS + OTHERS}
+
+
+def find(items, **members):
+    """The first item with some members. A resource that is missing raises IndexError."""
+    return [item for item in items if members.items() <= item.items()][0]
+
+
+def read_rule_of_group(api, id, _):
+    return api("ec2").describe_security_group_rules(SecurityGroupRuleIds=[id])["SecurityGroupRules"][0]
+
+
+def read_pool(api, id, _):
+    pool = api("cognito-idp").describe_user_pool(UserPoolId=id)["UserPool"]
+    return {**pool, "UserPoolTags": {name: value for name, value in pool.get("UserPoolTags", {}).items() if not name.startswith("aws:")}}
+
+
+def of_pool(operation, member):
+    return lambda api, id, support: getattr(api("cognito-idp"), operation)(UserPoolId=support["P"], **{member: id})
+
+
+def read_base_path(api, id, support):
+    return api("apigateway").get_base_path_mapping(domainName=support["N"], basePath=id.split("|")[1])
+
+
+def read_layer(api, id, _):
+    return {**api("lambda").get_layer_version_by_arn(Arn=id), "Content": None, "LayerVersionArn": None}
+
+
+def layer(**more):
+    return {"Content": {"S3Bucket": shared("Bucket1"), "S3Key": LAYER_KEY}, **more}
+
+
+def dashboard(text):
+    return json.dumps({"widgets": [{"type": "text", "properties": {"markdown": text}}]})
+
+
+def scope(name):
+    return [{"ScopeName": name, "ScopeDescription": name}]
+
+
+def group_rule(direction):
+    peer, prefix_list = ("Source", "SourceSecurityGroupName SourceSecurityGroupOwnerId GroupName") if direction == "Ingress" else ("Destination", "")
+    return Case(f"EC2::SecurityGroup{direction}", {"GroupId": ref("G"), "IpProtocol": "tcp", "FromPort": 5, "ToPort": 9, "CidrIp": "10.0.0.0/8"},
+                read_rule_of_group, {"CidrIp": ("10.1.0.0/16",), "Description": TEXTS, "FromPort": (6,), "IpProtocol": ("udp",), "ToPort": (8,)},
+                support={"G": resource("EC2::SecurityGroup", GroupDescription="d")},
+                skipped={PARENT: "GroupId", "takes the place of another property": f"CidrIpv6 {peer}PrefixListId {peer}SecurityGroupId {prefix_list}"})
+
+
+def inline_policy(noun):
+    return Case(f"IAM::{noun}Policy", {"PolicyName": "p", "PolicyDocument": allow("sqs:*"), f"{noun}Name": ref(noun[0])}, read_holders,
+                {"PolicyName": TEXTS, "PolicyDocument": (allow("sns:*"),)}, support=HOLDERS, skipped={PARENT: f"{noun}Name"})
+
+
+# The test uploads an archive with this key to the first shared bucket.
+LAYER_KEY = "layer.zip"
+DOMAIN, CERTIFICATES = unique("a.example.com"), tuple(f"arn:aws:acm:us-east-1:{ACCOUNT}:certificate/{name}" for name in TEXTS)
+STAGES = {**DEPLOYED, **{key: resource("ApiGateway::Stage", RestApiId=ref("A"), DeploymentId=ref("D"), StageName=key * 2) for key in "ST"}}
+HTTP_STAGES = {**HTTP, **{key: resource("ApiGatewayV2::Stage", ApiId=ref("A"), StageName=key * 2) for key in "ST"}}
+SOCKETS = {"A": resource("ApiGatewayV2::Api", Name="api", ProtocolType="WEBSOCKET", RouteSelectionExpression="$request.body.action")}
+ALARM = resource("CloudWatch::Alarm", **OTHERS[0].base)
+SECRET = {"S": resource("SecretsManager::Secret", SecretString="s")}
+POOL_USER = {**POOL, "U": resource("Cognito::UserPoolUser", UserPoolId=ref("P"), Username="u", MessageAction="SUPPRESS")}
+UNUSED = "the service stores it without using it"
+PARTS = [
+    Case("ApiGateway::BasePathMapping", {"DomainName": ref("N"), "RestApiId": ref("A"), "Stage": ref("S"), "BasePath": "a"}, read_base_path,
+         {"BasePath": TEXTS, "Stage": (ref("T"),)}, support={**STAGES, "N": resource("ApiGateway::DomainName", DomainName=DOMAIN)},
+         skipped={PARENT: "DomainName RestApiId"}),
+    Case("ApiGateway::DomainName", {"DomainName": DOMAIN}, lambda api, id, _: {
+        name: value for name, value in api("apigateway").get_domain_name(domainName=id).items() if name not in ("certificateUploadDate", "distributionDomainName")}, {
+        "CertificateArn": CERTIFICATES, "DomainName": (unique("b.example.com"),), "RegionalCertificateArn": CERTIFICATES,
+        "SecurityPolicy": ("TLS_1_0",), "Tags": TAGS,
+    }, poison={}, skipped={MISSING: "OwnershipVerificationCertificateArn RoutingMode"}),
+    Case("ApiGateway::Resource", {"RestApiId": ref("A"), "ParentId": att("A", "RootResourceId"), "PathPart": "a"},
+         lambda *place: rest("get_resource", "resourceId")(*place)["path"], {"PathPart": TEXTS}, support=REST, skipped={PARENT: "ParentId RestApiId"}),
+    Case("ApiGateway::UsagePlanKey", {"UsagePlanId": ref("P"), "KeyId": ref("K"), "KeyType": "API_KEY"},
+         lambda api, _, support: [key["id"] for key in api("apigateway").get_usage_plan_keys(usagePlanId=support["P"])["items"]],
+         {"KeyId": (ref("L"),)}, support={"P": resource("ApiGateway::UsagePlan"), **dict.fromkeys("KL", resource("ApiGateway::ApiKey"))},
+         skipped={PARENT: "KeyType UsagePlanId"}),
+    Case("ApiGatewayV2::ApiMapping", {"DomainName": ref("N"), "ApiId": ref("A"), "Stage": ref("S")},
+         lambda api, id, support: api("apigatewayv2").get_api_mapping(DomainName=support["N"], ApiMappingId=id),
+         {"ApiMappingKey": TEXTS, "Stage": (ref("T"),)}, support={**HTTP_STAGES, "N": resource("ApiGatewayV2::DomainName", DomainName=DOMAIN)},
+         skipped={PARENT: "ApiId DomainName"}),
+    Case("ApiGatewayV2::Deployment", {"ApiId": ref("A")}, http("get_deployment", "DeploymentId"), {"Description": TEXTS},
+         support={"A": resource("ApiGatewayV2::Api", Body=openapi("/a"))}, skipped={PARENT: "ApiId", INPUT: "StageName"}),
+    Case("ApiGatewayV2::DomainName", {"DomainName": DOMAIN}, lambda api, id, _: api("apigatewayv2").get_domain_name(DomainName=id), {
+        "DomainName": (unique("b.example.com"),), "DomainNameConfigurations": tuple([{"CertificateArn": arn}] for arn in CERTIFICATES), "Tags": TAG_MAPS,
+    }, poison={}, skipped={MISSING: "MutualTlsAuthentication RoutingMode"}),
+    Case("ApiGatewayV2::IntegrationResponse", {"ApiId": ref("A"), "IntegrationId": ref("I"), "IntegrationResponseKey": "$default"},
+         lambda api, id, support: api("apigatewayv2").get_integration_response(ApiId=support["A"], IntegrationId=support["I"], IntegrationResponseId=id), {
+        "ContentHandlingStrategy": ("CONVERT_TO_TEXT",), "IntegrationResponseKey": ("/200/",), "ResponseTemplates": ({"a": "1"}, {"b": "2"}),
+        "TemplateSelectionExpression": TEXTS,
+    }, support={**SOCKETS, "I": resource("ApiGatewayV2::Integration", ApiId=ref("A"), IntegrationType="MOCK")},
+        skipped={PARENT: "ApiId IntegrationId", UNUSED: "ResponseParameters"}),
+    Case("ApiGatewayV2::Model", {"ApiId": ref("A"), "Name": "m", "Schema": {"type": "object"}, "ContentType": "application/json"},
+         http("get_model", "ModelId"), {"ContentType": ("text/plain",), "Description": TEXTS, "Name": TEXTS, "Schema": ({"type": "array"},)},
+         support=SOCKETS, skipped={PARENT: "ApiId"}),
+    Case("ApiGatewayV2::RouteResponse", {"ApiId": ref("A"), "RouteId": ref("R"), "RouteResponseKey": "$default"},
+         lambda api, id, support: api("apigatewayv2").get_route_response(ApiId=support["A"], RouteId=support["R"], RouteResponseId=id),
+         {"ModelSelectionExpression": TEXTS}, support={**SOCKETS, "R": resource("ApiGatewayV2::Route", ApiId=ref("A"), RouteKey="a")},
+         skipped={PARENT: "ApiId RouteId", "has only one valid value": "RouteResponseKey", UNUSED: "ResponseModels ResponseParameters"}),
+    Case("CloudWatch::CompositeAlarm", {"AlarmRule": {"Fn::Join": ["", ["ALARM(", ref("A"), ")"]]}}, lambda api, id, _: (
+        alarm := {name: value for name, value in api("cloudwatch").describe_alarms(AlarmNames=[id], AlarmTypes=["CompositeAlarm"])["CompositeAlarms"][0].items()
+                  if not name.startswith("State")}, api("cloudwatch").list_tags_for_resource(ResourceARN=alarm["AlarmArn"])), {
+        "ActionsEnabled": (False,), "AlarmActions": ACTIONS, "AlarmDescription": TEXTS, "AlarmName": NAMES, "InsufficientDataActions": ACTIONS,
+        "AlarmRule": ({"Fn::Join": ["", ["OK(", ref("A"), ")"]]},), "OKActions": ACTIONS, "Tags": TAGS,
+    }, support={"A": ALARM}, skipped={MISSING: "ActionConfiguration ActionsSuppressor ActionsSuppressorExtensionPeriod ActionsSuppressorWaitPeriod"}),
+    Case("CloudWatch::Dashboard", {"DashboardBody": dashboard("a")}, lambda api, id, _: api("cloudwatch").get_dashboard(DashboardName=id),
+         {"DashboardBody": (dashboard("b"),), "DashboardName": NAMES}),
+    Case("Cognito::UserPool", {}, read_pool, {
+        "AccountRecoverySetting": ({"RecoveryMechanisms": [{"Name": "admin_only", "Priority": 1}]},), "AutoVerifiedAttributes": (["email"],),
+        "AdminCreateUserConfig": ({"AllowAdminCreateUserOnly": True},), "EmailVerificationMessage": ("a {####}", "b {####}"),
+        "EmailVerificationSubject": TEXTS, "LambdaConfig": each("Function", lambda arn: {"PreSignUp": arn}),
+        "Policies": ({"PasswordPolicy": {"MinimumLength": 10}}, {"PasswordPolicy": {"MinimumLength": 12, "RequireNumbers": True}}),
+        "UserAttributeUpdateSettings": ({"AttributesRequireVerificationBeforeUpdate": ["email"]},), "UserPoolName": TEXTS, "UserPoolTags": TAG_MAPS,
+        "UserPoolTier": ("LITE", "PLUS"), "VerificationMessageTemplate": ({"EmailSubject": "one"}, {"EmailSubject": "two"}),
+    }, needs={"UserAttributeUpdateSettings": {"AutoVerifiedAttributes": ["email"]}}, skipped={
+        "attributes cannot be removed from a pool": "Schema", "would keep the test from deleting the pool": "DeletionProtection", MISSING: """
+        AcrConfiguration DcrConfiguration DeviceConfiguration EmailConfiguration IssuerConfiguration KeyConfiguration MfaConfiguration
+        SmsAuthenticationMessage SmsConfiguration SmsVerificationMessage UserPoolAddOns"""}),
+    Case("Cognito::UserPoolDomain", {"UserPoolId": ref("P"), "Domain": unique("a")},
+         lambda api, id, _: [api("cognito-idp").describe_user_pool_domain(Domain=id)["DomainDescription"].get(name) for name in ("Domain", "ManagedLoginVersion")],
+         {"ManagedLoginVersion": (2,)}, support=POOL,
+         skipped={PARENT: "UserPoolId", "the replacement conflicts with the old domain, as on AWS": "Domain", MISSING: "CustomDomainConfig Routing"}),
+    Case("Cognito::UserPoolGroup", {"UserPoolId": ref("P")}, of_pool("get_group", "GroupName"),
+         {"Description": TEXTS, "GroupName": TEXTS, "Precedence": (1, 2), "RoleArn": both("Role")}, support=POOL, skipped={PARENT: "UserPoolId"}),
+    Case("Cognito::UserPoolResourceServer", {"UserPoolId": ref("P"), "Identifier": "a", "Name": "a"}, of_pool("describe_resource_server", "Identifier"),
+         {"Identifier": TEXTS, "Name": TEXTS, "Scopes": (scope("one"), scope("two"))}, support=POOL, skipped={PARENT: "UserPoolId"}),
+    Case("Cognito::UserPoolUser", {"UserPoolId": ref("P"), "MessageAction": "SUPPRESS"}, lambda *place: (
+        (user := of_pool("admin_get_user", "Username")(*place))["Username"], [one for one in user["UserAttributes"] if one["Name"] != "sub"]),
+        {"UserAttributes": tuple([{"Name": "name", "Value": value}] for value in TEXTS), "Username": TEXTS}, support=POOL,
+        skipped={PARENT: "UserPoolId", INPUT: "ClientMetadata DesiredDeliveryMediums ForceAliasCreation MessageAction ValidationData"}),
+    Case("Cognito::UserPoolUserToGroupAttachment", {"UserPoolId": ref("P"), "Username": ref("U"), "GroupName": ref("G")},
+         lambda api, _, support: api("cognito-idp").admin_list_groups_for_user(UserPoolId=support["P"], Username="u")["Groups"][0]["GroupName"],
+         {"GroupName": (ref("H"),)}, support={**POOL_USER, **dict.fromkeys("GH", resource("Cognito::UserPoolGroup", UserPoolId=ref("P")))},
+         skipped={PARENT: "Username UserPoolId"}),
+    group_rule("Egress"), group_rule("Ingress"), inline_policy("Group"), inline_policy("User"),
+    Case("IAM::AccessKey", {"UserName": ref("U")},
+         lambda api, id, support: find(api("iam").list_access_keys(UserName=support["U"])["AccessKeyMetadata"], AccessKeyId=id)["Status"],
+         {"Status": ("Inactive", "Active")}, support={"U": HOLDERS["U"]}, skipped={PARENT: "UserName", INPUT: "Serial"}),
+    Case("IAM::ServiceLinkedRole", {"AWSServiceName": "autoscaling.amazonaws.com", "CustomSuffix": unique("a")},
+         lambda api, id, _: {**api("iam").get_role(RoleName=id)["Role"], "RoleId": None},
+         {"CustomSuffix": NAMES, "Description": TEXTS}, skipped={PARENT: "AWSServiceName"}),
+    Case("KMS::Alias", {"AliasName": {"Fn::Join": ["/", ["alias", unique("a")]]}, "TargetKeyId": shared("Key1")},
+         lambda api, id, _: (id, api("kms").describe_key(KeyId=id)["KeyMetadata"]["KeyId"]),
+         {"AliasName": ({"Fn::Join": ["/", ["alias", unique("b")]]},), "TargetKeyId": (shared("Key2"),)}),
+    Case("Kinesis::StreamConsumer", {"StreamARN": att("S"), "ConsumerName": "a"},
+         lambda api, id, _: api("kinesis").describe_stream_consumer(ConsumerARN=id)["ConsumerDescription"]["ConsumerName"],
+         {"ConsumerName": TEXTS}, support={"S": resource("Kinesis::Stream", ShardCount=1)}, skipped={PARENT: "StreamARN", MISSING: "Tags"}),
+    Case("Lambda::LayerVersion", layer(), read_layer, {
+        "CompatibleArchitectures": (["arm64"],), "CompatibleRuntimes": (["python3.11"],), "Description": TEXTS, "LicenseInfo": TEXTS,
+    }, skipped={"each version has another number": "Content LayerName"}),
+    Case("Lambda::LayerVersionPermission", {"LayerVersionArn": ref("L"), "Action": "lambda:GetLayerVersion", "Principal": "*"},
+         lambda api, _, support: api("lambda").get_layer_version_policy(LayerName=support["L"].rsplit(":", 1)[0], VersionNumber=1),
+         {"OrganizationId": ("o-1234567890",), "Principal": ("111111111111",)}, support={"L": resource("Lambda::LayerVersion", **layer())},
+         skipped={PARENT: "LayerVersionArn", "has only one valid value": "Action"}),
+    Case("Logs::Destination", {"DestinationName": unique("a"), "RoleArn": shared("Role1"), "TargetArn": att("S")}, lambda api, id, _: (
+        found := find(api("logs").describe_destinations(DestinationNamePrefix=id)["destinations"], destinationName=id),
+        api("logs").list_tags_for_resource(resourceArn=found["arn"])), {
+        "DestinationName": NAMES, "DestinationPolicy": tuple(json.dumps(for_account(action, "*")) for action in ("logs:PutSubscriptionFilter", "logs:*")),
+        "RoleArn": (shared("Role2"),), "Tags": TAGS,
+    }, support={"S": resource("Kinesis::Stream", ShardCount=1)}, skipped={"changes as RoleArn does": "TargetArn"}),
+    Case("Logs::LogStream", {"LogGroupName": ref("G")},
+         lambda api, _, support: [one["logStreamName"] for one in api("logs").describe_log_streams(logGroupName=support["G"])["logStreams"]],
+         {"LogStreamName": TEXTS}, support=GROUP, skipped={PARENT: "LogGroupName"}),
+    Case("Logs::QueryDefinition", {"Name": unique("a"), "QueryString": "limit 1"},
+         lambda api, id, _: find(api("logs").describe_query_definitions()["queryDefinitions"], queryDefinitionId=id),
+         {"LogGroupNames": (["a"], ["b"]), "Name": NAMES, "QueryString": ("limit 2",)}, skipped={MISSING: "Parameters QueryLanguage"}),
+    Case("Logs::ResourcePolicy", {"PolicyName": unique("a"), "PolicyDocument": json.dumps(for_account("logs:PutLogEvents", "*"))},
+         lambda api, id, _: find(api("logs").describe_resource_policies()["resourcePolicies"], policyName=id),
+         {"PolicyDocument": (json.dumps(for_account("logs:*", "*")),), "PolicyName": NAMES}),
+    Case("SNS::TopicInlinePolicy", {"TopicArn": ref("T"), "PolicyDocument": for_account("sns:Publish", "*")},
+         lambda api, _, support: read_topic(api, support["T"], None)[0]["Policy"], {"PolicyDocument": (for_account("sns:Subscribe", "*"),)},
+         support={"T": resource("SNS::Topic")}, skipped={PARENT: "TopicArn"}),
+    Case("SQS::QueueInlinePolicy", {"Queue": ref("Q"), "PolicyDocument": for_account("sqs:SendMessage", "*")},
+         lambda api, _, support: read_queue(api, support["Q"], None)[0].get("Policy"), {"PolicyDocument": (for_account("sqs:ReceiveMessage", "*"),)},
+         support={"Q": resource("SQS::Queue")}, skipped={PARENT: "Queue"}),
+    Case("Scheduler::ScheduleGroup", {}, lambda api, id, _: (
+        group := api("scheduler").get_schedule_group(Name=id), api("scheduler").list_tags_for_resource(ResourceArn=group["Arn"])),
+        {"Name": NAMES, "Tags": TAGS}),
+    Case("SecretsManager::ResourcePolicy", {"SecretId": ref("S"), "ResourcePolicy": for_account("secretsmanager:GetSecretValue", "*")},
+         lambda api, _, support: api("secretsmanager").get_resource_policy(SecretId=support["S"]).get("ResourcePolicy"),
+         {"ResourcePolicy": (for_account("secretsmanager:*", "*"),)}, support=SECRET, skipped={PARENT: "SecretId", INPUT: "BlockPublicPolicy"}),
+]
+
+CASES = {case.kind: case for case in LAMBDA + DATA + ACCESS + EVENTS + APIS + OTHERS + PARTS}
 
 # The types without a case: {reason: names}.
 WITHOUT_CASE = {
-    "Hearth does not have the type, and knows its schema only for template summaries": """
-        ApiGateway::ClientCertificate ApiGateway::DocumentationPart ApiGateway::DocumentationVersion IAM::InstanceProfile IAM::OIDCProvider
-        Lambda::CapacityProvider SecretsManager::SecretTargetAttachment""",
     "no service reports a state; test_stack_safety.py has custom resources and nested stacks": """
         CDK::Metadata CloudFormation::CustomResource CloudFormation::Macro CloudFormation::Stack CloudFormation::WaitCondition
         CloudFormation::WaitConditionHandle""",
-    "every change replaces the resource": """
-        ApiGateway::Resource ApiGateway::UsagePlanKey Cognito::UserPoolUser Cognito::UserPoolUserToGroupAttachment Kinesis::StreamConsumer
-        Lambda::LayerVersion Lambda::LayerVersionPermission Lambda::Version Logs::LogStream""",
-    "no case yet": """
-        ApiGateway::Account ApiGateway::BasePathMapping ApiGateway::DomainName ApiGatewayV2::ApiMapping ApiGatewayV2::Deployment
-        ApiGatewayV2::DomainName ApiGatewayV2::IntegrationResponse ApiGatewayV2::Model ApiGatewayV2::RouteResponse
-        CloudWatch::CompositeAlarm CloudWatch::Dashboard Cognito::UserPool Cognito::UserPoolDomain Cognito::UserPoolGroup
-        Cognito::UserPoolResourceServer EC2::SecurityGroupEgress EC2::SecurityGroupIngress IAM::AccessKey IAM::GroupPolicy
-        IAM::ServiceLinkedRole IAM::UserPolicy KMS::Alias Logs::Destination Logs::QueryDefinition Logs::ResourcePolicy
-        SNS::TopicInlinePolicy SQS::QueueInlinePolicy Scheduler::ScheduleGroup SecretsManager::ResourcePolicy
-        SecretsManager::RotationSchedule""",
+    "an account has only one, which the stacks of this test would share": "ApiGateway::Account",
+    "a second version needs new code; test_stack_safety.py has versions": "Lambda::Version",
+    "each change runs a rotation by a function; test_secrets.py has rotations": "SecretsManager::RotationSchedule",
 }

@@ -268,6 +268,17 @@ def test_an_integration_reaches_no_port_of_the_cluster(cluster, http):
             assert through(f"{host}:{port}", "/metrics") == 500, (host, port)
 
 
+def test_an_integration_reaches_an_api_of_the_cluster_but_not_forever(http):
+    with Issuer() as server:
+        server.pages["/"] = "inner"
+        inner = http.create_api(Name="inner", ProtocolType="HTTP", Target=f"http://localhost:{server.server.server_port}")
+        outer = http.create_api(Name="outer", ProtocolType="HTTP", Target=inner["ApiEndpoint"])
+        assert ask(outer["ApiEndpoint"], "/").body == b"inner"
+        [integration] = http.get_integrations(ApiId=inner["ApiId"])["Items"]
+        http.update_integration(ApiId=inner["ApiId"], IntegrationId=integration["IntegrationId"], IntegrationUri=outer["ApiEndpoint"])
+        assert ask(outer["ApiEndpoint"], "/").status == 500
+
+
 def test_a_custom_domain_captures_no_request_to_the_cluster(cluster, rest, http, function, name):
     endpoint, zone = cluster.info["endpoint"], f"{name}.example.com"
     place = method(rest)

@@ -132,6 +132,10 @@ def test_a_caller_waits_for_the_whole_execution(cluster, function, name):
     assert arn in [one["DurableExecutionArn"] for one in listed]
 
 
+def test_logs_are_json_by_default(cluster, function):
+    assert cluster.client().get_function_configuration(FunctionName=function.split(":")[0])["LoggingConfig"]["LogFormat"] == "JSON"
+
+
 def test_failures_and_refusals(cluster, function):
     client = cluster.client()
     answer, error = invoke(client, function, {"fail": "as asked"})

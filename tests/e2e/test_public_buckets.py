@@ -116,6 +116,7 @@ def test_anonymous_clients_get_what_the_bucket_policy_allows_to_everybody(cluste
     for method, path in [("GET", "/open/secret"), ("GET", "/private"), ("GET", ""), ("GET", "/open/a?acl"), ("PUT", "/open/a"), ("DELETE", "/open/a"), ("GET", "?policy"), ("DELETE", "?policy")]:
         assert status(method, path) == 403, (method, path)
     assert status("GET", "/open/../private") == 404
+    assert status("GET", "/open/a?response-content-type=text/html") == 400
     assert status("PUT", "/drop/copy", x_amz_copy_source=f"{bucket}/private") == 403
     s3.put_public_access_block(Bucket=bucket, PublicAccessBlockConfiguration={"RestrictPublicBuckets": True})
     assert status("GET", "/open/a") == 403
@@ -148,3 +149,15 @@ def test_dots_in_a_key_are_ordinary_characters(s3, bucket, key):
     assert s3.get_object(Bucket=bucket, Key=key)["Body"].read() == b"dots"
     s3.delete_object(Bucket=bucket, Key=key)
     assert error_of(s3.get_object, Bucket=bucket, Key=key)[0] == "NoSuchKey"
+
+
+def test_idle_forms_hold_no_memory(cluster, s3, bucket):
+    publish(s3, bucket, allow("s3:PutObject", f"arn:aws:s3:::{bucket}/*"))
+    part = lambda name: f'--b\r\nContent-Disposition: form-data; name="{name}"\r\n\r\n'
+    idle = [http.client.HTTPConnection(urllib.parse.urlsplit(cluster.info["endpoint"]).netloc) for _ in range(200)]
+    for number, connection in enumerate(idle):
+        start = part("key") + ("k\r\n" + part("file") if number % 2 else "")
+        connection.request("POST", f"/{bucket}", start, {"Content-Type": "multipart/form-data; boundary=b", "Content-Length": "1000"})
+    assert post(cluster, {"url": f"/{bucket}", "fields": {"key": "k"}}).status == 204
+    for connection in idle:
+        connection.close()

@@ -188,3 +188,140 @@ def test_a_resource_that_was_created_halfway_is_created_again(api, stack, name):
     assert stack.settled() == "CREATE_FAILED"
     stack.expect(of(F=returning(2, FunctionName=name)), UPDATED)
     assert api("lambda").invoke(FunctionName=name)["Payload"].read() == b"2"
+
+
+def test_drift_detection_finds_changes_and_deletions_and_shows_no_secret(api, stack, name):
+    api("secretsmanager").create_secret(Name=name, SecretString="hunter2")
+    variables = {"Plain": "1", "Secret": f"{{{{resolve:secretsmanager:{name}}}}}"}
+    stack.expect(of(
+        F=returning(1, MemorySize=256, Environment={"Variables": variables}, Tags=[{"Key": "team", "Value": "a"}]), Q=resource("SQS::Queue"),
+        R=resource("IAM::Role", AssumeRolePolicyDocument=trust("lambda"), Policies=[{"PolicyName": "own", "PolicyDocument": allow("sqs:*")}]),
+        P=resource("IAM::Policy", PolicyName="added", PolicyDocument=allow("sns:*"), Roles=[ref("R")]),
+    ), CREATED)
+    stacks, ids = api("cloudformation"), stack.ids()
+    status = lambda: stacks.describe_stacks(StackName=name)["Stacks"][0]["DriftInformation"]["StackDriftStatus"]
+    assert (status(), stack.drift(), status()) == ("NOT_CHECKED", {}, "IN_SYNC")
+
+    changed = {"Secret": "hunter3", "Added": "2"}
+    arn = api("lambda").update_function_configuration(FunctionName=ids["F"], MemorySize=512, Timeout=9, Environment={"Variables": changed})["FunctionArn"]
+    api("lambda").tag_resource(Resource=arn, Tags={"team": "b"})
+    api("sqs").delete_queue(QueueUrl=ids["Q"])
+    api("iam").put_role_policy(RoleName=ids["R"], PolicyName="manual", PolicyDocument=json.dumps(allow("*")))
+    drift = stack.drift()
+    differences = lambda key: {one["PropertyPath"]: one["DifferenceType"] for one in drift[key][1]}
+    assert {key: found[0] for key, found in drift.items()} == {"F": "MODIFIED", "Q": "DELETED", "R": "MODIFIED"}
+    assert differences("F") == {"/Environment/Variables/Added": "ADD", "/Environment/Variables/Plain": "REMOVE", "/MemorySize": "NOT_EQUAL",
+                                "/Tags/0/Value": "NOT_EQUAL"}
+    assert differences("R") == {"/Policies/1": "ADD"}
+    assert "hunter" not in str(stacks.detect_stack_resource_drift(StackName=name, LogicalResourceId="F"))
+    detection = stacks.detect_stack_drift(StackName=name, LogicalResourceIds=["Q"])["StackDriftDetectionId"]
+    result = stacks.describe_stack_drift_detection_status(StackDriftDetectionId=detection)
+    assert (result["DetectionStatus"], result["DriftedStackResourceCount"], status()) == ("DETECTION_COMPLETE", 1, "DRIFTED")
+
+
+def test_a_stack_does_not_take_over_the_resource_of_another(api, stack, name):
+    statement = {"Effect": "Allow", "Principal": {"AWS": "000000000000"}, "Action": "events:PutEvents", "Resource": "*"}
+    resources = of(P=resource("Events::EventBusPolicy", StatementId=name, Statement=statement),
+                   D=resource("CloudWatch::Dashboard", DashboardName=name, DashboardBody='{"widgets": []}'))
+    stack.expect(resources, CREATED)
+    other = Stack(api, f"{name}-other")
+    other.expect(resources, "ROLLBACK_COMPLETE")
+    assert ["already exists" in failure for failure in other.failures()] == [True, True]
+    assert (other.delete(), stack.drift()) == ("DELETE_COMPLETE", {})
+
+
+def nested(cluster, api, name, child, **more):
+    """A parent whose child is always at the same URL."""
+    api("s3").put_object(Bucket=name, Key="child", Body=json.dumps(child))
+    return of(N=resource("CloudFormation::Stack", TemplateURL=f"{cluster.info['endpoint']}/{name}/child"), **more)
+
+
+def test_a_nested_stack_follows_its_object_and_rolls_back_to_its_stored_template(cluster, api, stack, name):
+    api("s3").create_bucket(Bucket=name)
+    table = lambda suffix, **more: {**resource("DynamoDB::Table", TableName=name + suffix, **TABLE), **more}
+    tables = lambda: [one for one in api("dynamodb").list_tables()["TableNames"] if one.startswith(name)]
+    stack.expect(nested(cluster, api, name, of(T=table("old"))), CREATED)
+    api("dynamodb").put_item(TableName=name + "old", Item={"id": {"S": "kept"}})
+    new = of(U=table("new", DeletionPolicy="RetainExceptOnCreate"))
+    stack.expect(nested(cluster, api, name, new, Broken=broken("N")), ROLLED_BACK)
+    assert tables() == [name + "old"] and api("dynamodb").scan(TableName=name + "old")["Count"] == 1
+    stack.expect(nested(cluster, api, name, of(T=table("old"), Broken=broken("T"))), ROLLED_BACK)
+    assert "not successfully updated: Broken: " in str(stack.failures())
+    stack.expect(nested(cluster, api, name, of(U=table("new"))), UPDATED)
+    assert tables() == [name + "new"]
+
+
+def test_an_update_makes_change_sets_obsolete(api, stack, name):
+    stacks, queue = api("cloudformation"), lambda delay: of(Q=resource("SQS::Queue", DelaySeconds=delay))
+    stack.expect(queue(1), CREATED)
+    planned = stacks.create_change_set(StackName=name, ChangeSetName="old", TemplateBody=json.dumps(queue(2)))["Id"]
+    stack.expect(queue(3), UPDATED)
+    assert stacks.describe_change_set(ChangeSetName=planned)["ExecutionStatus"] == "OBSOLETE"
+    assert stacks.get_template(ChangeSetName=planned)["TemplateBody"] == queue(2)
+    with pytest.raises(stacks.exceptions.InvalidChangeSetStatusException):
+        stacks.execute_change_set(ChangeSetName=planned)
+
+
+def test_the_same_value_in_another_type_replaces_nothing(stack):
+    stack.expect(of(Q=resource("SQS::Queue", FifoQueue=True), P=resource("SQS::Queue")), CREATED)
+    ids = stack.ids()
+    stack.expect(of(Q=resource("SQS::Queue", FifoQueue="true", DelaySeconds=1), P=resource("SQS::Queue", FifoQueue="false")), UPDATED)
+    assert stack.ids() == ids
+
+
+def test_what_an_update_could_not_delete_leaves_the_stack(api, stack):
+    stack.expect(of(T=resource("DynamoDB::Table", DeletionProtectionEnabled=True, **TABLE), Q=resource("SQS::Queue")), CREATED)
+    table = stack.ids()["T"]
+    stack.expect(of(Q=resource("SQS::Queue")), UPDATED)
+    api("dynamodb").update_table(TableName=table, DeletionProtectionEnabled=False)
+    stack.expect(of(Q=resource("SQS::Queue", DelaySeconds=1)), UPDATED)
+    assert "T" not in stack.ids() and api("dynamodb").describe_table(TableName=table)
+
+
+@pytest.mark.parametrize("remedy", ["empty", "force"])
+def test_a_failed_deletion_can_be_repeated(api, stack, name, remedy):
+    stack.expect(of(B=resource("S3::Bucket")), CREATED)
+    item = {"Bucket": stack.ids()["B"], "Key": "a"}
+    api("s3").put_object(**item)
+    assert stack.delete() == "DELETE_FAILED"
+    if remedy == "empty":
+        api("s3").delete_object(**item)
+    else:
+        api("cloudformation").delete_stack(StackName=name, DeletionMode="FORCE_DELETE_STACK")
+        assert stack.settled() == "DELETE_COMPLETE" and api("s3").head_object(**item)
+
+
+def test_an_update_without_rollback_replaces_nothing(api, stack, name):
+    stack.expect(of(Q=resource("SQS::Queue")), CREATED)
+    ids, fifo = stack.ids(), of(Q=resource("SQS::Queue", FifoQueue=True))
+    api("cloudformation").update_stack(StackName=name, TemplateBody=json.dumps(fifo), DisableRollback=True)
+    assert stack.settled() == "UPDATE_FAILED" and stack.ids() == ids
+
+
+def test_the_resource_of_a_stack_cannot_be_imported(api, stack, name):
+    table = {**resource("DynamoDB::Table", TableName=name, **TABLE), "DeletionPolicy": "Delete"}
+    stack.expect(of(T=table), CREATED)
+    imported = {"ResourceType": table["Type"], "LogicalResourceId": "T", "ResourceIdentifier": {"TableName": name}}
+    with pytest.raises(api("cloudformation").exceptions.ClientError, match="already exists in stack"):
+        api("cloudformation").create_change_set(StackName=f"{name}-2", ChangeSetName="i", ChangeSetType="IMPORT",
+                                                TemplateBody=json.dumps(of(T=table)), ResourcesToImport=[imported])
+
+
+def test_an_update_resolves_dynamic_references_again(api, stack, name):
+    queue = lambda delay: of(Q=resource("SQS::Queue", DelaySeconds=delay, VisibilityTimeout=f"{{{{resolve:ssm:{name}}}}}"))
+    for value, status in (("10", CREATED), ("20", UPDATED)):
+        api("ssm").put_parameter(Name=name, Type="String", Value=value, Overwrite=True)
+        stack.expect(queue(value), status)
+        assert api("sqs").get_queue_attributes(QueueUrl=stack.ids()["Q"], AttributeNames=["All"])["Attributes"]["VisibilityTimeout"] == value
+
+
+def test_drift_results_hide_what_is_made_from_secrets(api, stack, name):
+    variables = {"Part": {"Fn::Select": [1, {"Fn::Split": ["-", ref("S")]}]}, "Copy": att("P", "Value"), "Plain": "1.10"}
+    stack.expect({"Parameters": {"S": {"Type": "String", "NoEcho": True, "Default": "a-hunter2"}}, **of(
+        P=resource("SSM::Parameter", Type="String", Value=ref("S")), F=returning(1, Environment={"Variables": variables}))}, CREATED)
+    assert stack.drift() == {}
+    changed = {"Part": "hunter3", "Copy": "a-hunter2", "Plain": "1.1"}
+    api("lambda").update_function_configuration(FunctionName=stack.ids()["F"], Environment={"Variables": changed})
+    found = {one["PropertyPath"].split("/")[-1]: one["ActualValue"] for one in stack.drift()["F"][1]}
+    assert found == {"Part": "****", "Plain": "1.1"}
+    assert "hunter" not in str(api("cloudformation").describe_stack_resource_drifts(StackName=name))

@@ -1,7 +1,7 @@
 """Every update and rollback of a stack ends in the state that a fresh stack of the template in force has, as the services report it.
 
 A stack has one resource for each property of a type (`stack_cases.py`). The property is added, changed and removed, and each of these steps
-first fails twice: in the resource itself and in a later one. Then the logical ids change, and the stacks are deleted with both policies.
+first fails twice: in the resource itself and in a later one. Drift detection must find nothing. Then the logical ids change, and the stacks are deleted with both policies.
 `make test` has four types, and `make test-stacks` has all. HEARTH_STACK_TYPES selects types by a regular expression."""
 
 import concurrent.futures
@@ -13,10 +13,11 @@ import threading
 
 import botocore.exceptions
 import pytest
-from harness import ROOT, Cluster, until
-from stack_cases import CASES, WITHOUT_CASE, shared_template
+from harness import ROOT, Cluster, until, zipped
+from stack_cases import CASES, LAYER_KEY, WITHOUT_CASE, shared_template
 
-SCHEMAS, RULES = (json.loads((ROOT / "services/cloudformation" / name).read_text()) for name in ("types.json", "rules.json"))
+SCHEMAS, RULES = ({kind: facts for file in ROOT.glob(f"services/*/resource-{name}.json") for kind, facts in json.loads(file.read_text()).items()}
+                  for name in ("schemas", "rules"))
 IN_MAKE_TEST = "DynamoDB::Table|Events::Rule|SNS::Subscription|V2::Route"
 SELECTED = [kind for kind in CASES if re.search(os.environ.get("HEARTH_STACK_TYPES", IN_MAKE_TEST), kind)]
 # The members of responses that differ between two equal resources.
@@ -28,13 +29,13 @@ BASE, FIRST, SECOND = range(3)
 class Services:
     """One client for each service, for all threads."""
 
-    def __init__(self, cluster):
-        self.cluster, self.lock, self.clients = cluster, threading.Lock(), {}
+    def __init__(self, cluster, retries=3):
+        self.cluster, self.retries, self.lock, self.clients = cluster, retries, threading.Lock(), {}
 
     def __call__(self, service):
         with self.lock:
             if service not in self.clients:
-                self.clients[service] = self.cluster.client(service=service, retries=3, max_pool_connections=32)
+                self.clients[service] = self.cluster.client(service=service, retries=self.retries, max_pool_connections=32)
             return self.clients[service]
 
 
@@ -73,6 +74,13 @@ class Stack:
         found = self.deploy(template)
         assert found == status, " | ".join([self.name, found, *self.failures()])
 
+    def drift(self):
+        """The resources that differ from the template, with their status and their differences."""
+        self.calls.detect_stack_drift(StackName=self.name)
+        statuses = ["DELETED", "MODIFIED", "UNKNOWN"]
+        found = self.calls.describe_stack_resource_drifts(StackName=self.name, StackResourceDriftStatusFilters=statuses)["StackResourceDrifts"]
+        return {one["LogicalResourceId"]: (one["StackResourceDriftStatus"], one["PropertyDifferences"] or one.get("DriftStatusReason")) for one in found}
+
     def ids(self):
         pages = self.calls.get_paginator("list_stack_resources").paginate(StackName=self.id)
         return {one["LogicalResourceId"]: one.get("PhysicalResourceId") for page in pages for one in page["StackResourceSummaries"]}
@@ -81,12 +89,12 @@ class Stack:
 def localized(value, names, number):
     """A part of a case for the resource with this number, which has its own supporting resources and names."""
     text = re.sub(r'("Ref": |"Fn::GetAtt": \[)"(\w)"', lambda found: f'{found[1]}"{found[2]}{number}"' if found[2] in names else found[0], json.dumps(value))
-    return json.loads(text.replace("@", str(number)))
+    return json.loads(re.sub(r"@(?!example)", str(number), text))
 
 
 def used_support(case, name):
     """The supporting resources that the resource for one property refers to. Cases that read them have all."""
-    text = json.dumps([case.base, case.needs.get(name), case.values[name], case.poison]) if "Mapping" in case.kind else None
+    text = json.dumps([case.base, case.needs.get(name), case.values[name], case.poison]) if "EventSourceMapping" in case.kind else None
     return {key: value for key, value in case.support.items() if text is None or f'"{key}"' in text}
 
 
@@ -162,6 +170,7 @@ def exercise(api, number, case):
         one.expect(declared, "CREATE_COMPLETE")
         ids = one.ids()
         fresh[state] = observe(api, case, one, ids)
+        problems += [f"{key} of a fresh stack has drifted: {drift}" for key, drift in one.drift().items()]
         if state != BASE:
             assert one.delete() == "DELETE_COMPLETE", one.failures()
             left = observe(api, case, one, ids)
@@ -202,13 +211,19 @@ def exercise(api, number, case):
     return problems
 
 
+def create_shared(api):
+    stack = Stack(api, "shared")
+    stack.expect(shared_template(), "CREATE_COMPLETE")
+    api("s3").put_object(Bucket=stack.ids()["Bucket1"], Key=LAYER_KEY, Body=zipped({"python/a.py": ""}))
+
+
 @pytest.fixture(scope="module")
 def results(tmp_path_factory):
     """The steps mostly wait, so all types take them at once. The cluster is their own, because retained resources stay."""
     cluster = Cluster(tmp_path_factory.mktemp("updates")).start()
     try:
         api = Services(cluster)
-        Stack(api, "shared").expect(shared_template(), "CREATE_COMPLETE")
+        create_shared(api)
         with concurrent.futures.ThreadPoolExecutor(10) as pool:
             yield {kind: pool.submit(exercise, api, number, CASES[kind]) for number, kind in enumerate(SELECTED)}
     finally:
