@@ -63,7 +63,7 @@ help:
 	@echo "make bench-vpc   cold starts in a private network, beside those in the network of the worker"
 	@echo "make bench-authorization   the CPU time of invocations by users and roles, beside those by the root"
 	@echo "make bench-compare BASE=commit   the warm path of that commit and of this tree, by turns (two release builds; root)"
-	@echo "make bench-report [BASE=commit] [PEERS=\"NAME=URL ...\"]   the same beside other servers; writes docs/benchmarks.md"
+	@echo "make bench-report [BASE=commit] [PEERS=\"NAME=URL ...\"]   the same beside other servers; writes docs/internals/benchmarks.md"
 
 setup:
 	scripts/setup

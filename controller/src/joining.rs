@@ -1,6 +1,6 @@
 //! The promotion of learners: the leader makes them voters. A controller is a learner only because
 //! `hearth controllers add` added it, so the membership itself says what is left to do. If a
-//! command or a leader ends in the middle, no person has to finish the work (docs/adr/0028).
+//! command or a leader ends in the middle, no person has to finish the work (docs/internals/adr/0028).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

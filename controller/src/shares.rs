@@ -1,4 +1,4 @@
-//! The shares of accounts and services in the replicated state (docs/adr/0043).
+//! The shares of accounts and services in the replicated state (docs/internals/adr/0043).
 //!
 //! The state is copied, written and sent to new controllers as a whole, so its size is limited. One
 //! half is a pool for IAM and Lambda, and the other half a pool for all other services. Within a

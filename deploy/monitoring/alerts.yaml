@@ -1,4 +1,4 @@
-# Alert rules for Prometheus. docs/operations.md explains them. They assume that a Prometheus scrapes one cluster.
+# Alert rules for Prometheus. docs/operate/operations.md explains them. They assume that a Prometheus scrapes one cluster.
 groups:
   - name: hearth
     rules:

@@ -21,7 +21,7 @@ mod services;
 mod session;
 mod support;
 #[cfg(test)]
-#[path = "../routing/src/testing.rs"]
+#[path = "../../crates/routing/src/testing.rs"]
 mod testing;
 #[cfg(test)]
 mod tests;

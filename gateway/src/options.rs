@@ -11,7 +11,7 @@ use hearth_core::limits::TIMEOUT_MAX_S;
 use hearth_node::config::{DocumentedOptions, HumanDuration, HumanSize, Secret};
 use hearth_node::telemetry::TelemetryOptions;
 use hearth_node::tls::TlsOptions;
-use hearth_registry::{RegistryOptions, RegistryOptionsError};
+use hearth_oci_registry::{RegistryOptions, RegistryOptionsError};
 use hearth_routing::{BrokerOptions, EventOptions};
 use serde::{Deserialize, Serialize};
 
@@ -308,7 +308,7 @@ max_in_flight = 1000
 # Container registries, where references to images are resolved; the same on workers, which pull.
 [registries]
 "#,
-    hearth_registry::registries_sample!(),
+    hearth_oci_registry::registries_sample!(),
     r#"
 # TLS to controllers and workers; clients of the gateway are not concerned. A gateway without a data directory needs dir, or ca, cert and key.
 [tls]

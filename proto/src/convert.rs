@@ -1,5 +1,5 @@
 //! Conversions between messages and `core`. Documents are sent as JSON of the `core` type
-//! (docs/adr/0002).
+//! (docs/internals/adr/0002).
 
 use hearth_core::control::{ControlReply, ControlRequest};
 use hearth_core::error::{Error, ErrorCode, Result};

@@ -1,6 +1,6 @@
 //! The cost of event invocations. The bench measures how fast three controllers accept events,
 //! beside a plain loop of writes and syncs on the same disk in the same run. It also measures the
-//! databases that could hold the log (docs/adr/0019).
+//! databases that could hold the log (docs/internals/adr/0019).
 
 use std::io::Write as _;
 use std::path::Path;

@@ -34,7 +34,7 @@ MODEL = MODELS["lambda"]
 # Lambda's are most of them.
 TURNS = ["lambda"] * 6 + ["logs"] * 2 + ["iam", "iam", "sts"]
 # Those with a handler.
-IMPLEMENTED = re.findall(r"`(\w+)`", (ROOT / "docs/api.md").read_text().split("\n## lambda\n")[1].split("Missing")[0])
+IMPLEMENTED = re.findall(r"`(\w+)`", (ROOT / "docs/services/api.md").read_text().split("\n## lambda\n")[1].split("Missing")[0])
 OTHERS = {
     "logs": ["CreateLogGroup", "DeleteLogGroup", "DescribeLogGroups", "DescribeLogStreams", "FilterLogEvents", "GetLogEvents",
              "PutRetentionPolicy", "DeleteRetentionPolicy", "TagResource", "UntagResource", "ListTagsForResource",

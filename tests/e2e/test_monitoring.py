@@ -45,7 +45,7 @@ def ask(cluster, client, tmp_path_factory):
 
 
 def test_dashboards_alerts_and_documents_name_only_metrics_that_exist(ask):
-    texts = [file.read_text() for file in (*FOLDER.iterdir(), ROOT / "docs/operations.md")]
+    texts = [file.read_text() for file in (*FOLDER.iterdir(), ROOT / "docs/operate/operations.md")]
     named = {name for text in texts for name in re.findall(NAME, text)}
     assert len(named) > 30 and named - set(ask("label/__name__/values")) == set()
 

@@ -73,7 +73,7 @@ def samples(text):
 def documented():
     """Metrics that the documents name. What stands before `=` or `::` is a module."""
     root = pathlib.Path(__file__).parents[2]
-    text = "".join(file.read_text() for file in [root / "README.md", *(root / "docs").glob("*.md")])
+    text = "".join(file.read_text() for file in [root / "README.md", *(root / "docs").glob("*/*.md")])
     return set(re.findall(r"\bhearth_[a-z_]+\b(?!=|::)", text))
 
 

@@ -1,4 +1,4 @@
-"""An upgrade as docs/multi-node.md has it: nodes of an earlier release are replaced one after the other, controllers first, under
+"""An upgrade as docs/operate/multi-node.md has it: nodes of an earlier release are replaced one after the other, controllers first, under
 steady load. On the way releases are mixed, and everything that a user does goes on. `hearth up` itself stays the earlier one."""
 
 import os

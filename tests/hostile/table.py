@@ -66,7 +66,7 @@ def syscall(name, *arguments):
 
 
 def attempt(kind, what, *expected):
-    """Puts a function into the table; `kind` groups attempts as docs/security.md does."""
+    """Puts a function into the table; `kind` groups attempts as docs/operate/security.md does."""
 
     def put(action):
         TABLE.append((action.__name__, kind, what, expected, action))

@@ -1,4 +1,4 @@
-"""A function in a private network, which the workers' pods reach by an additional interface (docs/vpc.md).
+"""A function in a private network, which the workers' pods reach by an additional interface (docs/services/vpc.md).
 
 The values must give the workers that interface. NETWORK has the options of `hearth networks add`
 for it. PEER is the HOST:PORT of a server in that network.

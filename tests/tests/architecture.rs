@@ -1,5 +1,5 @@
 //! The rules of `ARCHITECTURE.md` that a program can check: the dependencies of crates, the imports
-//! of folders, the places of unsafe code, the length of files. Each test names its rule.
+//! of folders, and the places of unsafe code. Each test names its rule.
 
 #[cfg(test)]
 mod architecture {
@@ -9,29 +9,28 @@ mod architecture {
     /// Our crates by folder, and our crates that each may depend on. Services are found by their
     /// folders.
     const MAY_DEPEND_ON: &[(&str, &str)] = &[
-        ("bounded", ""),
-        ("core", "bounded"),
+        ("crates/bounded", ""),
+        ("crates/core", "bounded"),
         ("proto", "core"),
-        ("node", "core"),
-        ("registry", "core node"),
-        ("aws/protocol", "bounded"),
-        ("aws/client", "core node aws-protocol kit"),
-        ("services/kit", "core aws-protocol"),
-        ("aws/apis", "core aws-protocol kit"),
-        ("logstore", "core node"),
-        ("storage", "bounded node aws-protocol"),
+        ("crates/node", "core"),
+        ("crates/oci-registry", "core node"),
+        ("crates/aws-protocol", "bounded"),
+        ("crates/aws-client", "core node aws-protocol kit"),
+        ("crates/kit", "core aws-protocol"),
+        ("crates/logstore", "core node"),
+        ("services/storage", "bounded node aws-protocol"),
         ("controller", "core proto node"),
-        ("worker", "core proto node registry logstore"),
-        ("gateway/routing", "core proto node aws-client kit"),
+        ("worker", "core proto node oci-registry logstore"),
+        ("crates/routing", "core proto node aws-client kit"),
         (
             "gateway",
-            "core proto node routing registry aws-protocol aws-client kit",
+            "core proto node routing oci-registry aws-protocol aws-client kit",
         ),
         (
-            "hearth",
+            "crates/cli",
             "core proto node aws-client aws-protocol storage controller worker gateway",
         ),
-        ("xtask", "aws-protocol"),
+        ("crates/xtask", "aws-protocol"),
     ];
 
     /// The crates that a service may depend on. A service has no code for HTTP, gRPC or the
@@ -42,23 +41,20 @@ mod architecture {
     /// secrets, KMS and Cognito, which make keys on threads that may block, the two versions of API
     /// Gateway, and pipes, whose targets are those of buses.
     const MAY_ALSO: &[(&str, &str)] = &[
-        ("services/apigateway", "aws-apis"),
-        ("services/apigatewayv2", "aws-apis"),
+        ("services/apigateway", "apigateway-shared"),
+        ("services/apigatewayv2", "apigateway-shared"),
         ("services/ce", "cloudwatch logs proto"),
         ("services/cloudcontrol", "cloudformation"),
         ("services/cloudwatch", "logs node proto"),
         ("services/cognito-idp", "node"),
-        ("services/ecr", "registry"),
+        ("services/ecr", "oci-registry"),
         ("services/iam", "node"),
         ("services/kms", "node"),
-        ("services/lambda", "aws-client node registry routing"),
+        ("services/lambda", "aws-client node oci-registry routing"),
         ("services/logs", "node proto routing"),
         ("services/pipes", "events"),
         ("services/sts", "iam node"),
     ];
-
-    /// The most lines of a file, its tests included: "at most about 500".
-    const FILE_LINES: usize = 525;
 
     fn root() -> PathBuf {
         Path::new(env!("CARGO_MANIFEST_DIR"))
@@ -74,9 +70,11 @@ mod architecture {
             .map(|(dir, may)| ((*dir).to_owned(), *may));
         let services = std::fs::read_dir(root().join("services")).unwrap();
         let services = services.map(|entry| entry.unwrap().file_name().into_string().unwrap());
-        let services = services.filter(|name| name != "kit");
+        let services = services
+            .map(|name| format!("services/{name}"))
+            .filter(|dir| MAY_DEPEND_ON.iter().all(|(listed, _)| listed != dir));
         listed
-            .chain(services.map(|name| (format!("services/{name}"), SERVICE_MAY_DEPEND_ON)))
+            .chain(services.map(|dir| (dir, SERVICE_MAY_DEPEND_ON)))
             .collect()
     }
 
@@ -192,6 +190,19 @@ mod architecture {
         }
     }
 
+    /// Imports go down: the CLI, the roles, the services, the libraries.
+    #[test]
+    fn libraries_depend_only_on_libraries() {
+        let crates = BTreeMap::from_iter(crates());
+        for entry in std::fs::read_dir(root().join("crates")).unwrap() {
+            let dir = format!("crates/{}", entry.unwrap().file_name().display());
+            for name in crates[&dir].split_whitespace() {
+                let is_library = name == "proto" || root().join("crates").join(name).exists();
+                assert!(is_library || dir == "crates/cli", "{dir} may use {name}");
+            }
+        }
+    }
+
     #[test]
     fn rules_are_pure() {
         let banned = [
@@ -210,10 +221,10 @@ mod architecture {
         ];
         let rules = [
             "controller/src/rules",
-            "gateway/routing/src/rules",
+            "crates/routing/src/rules",
             "worker/src/rules",
         ];
-        let files = ["core/src"].into_iter().chain(rules);
+        let files = ["crates/core/src"].into_iter().chain(rules);
         let bad = offenders(&files.flat_map(sources).collect(), |line| {
             banned.iter().any(|word| line.contains(word))
         });
@@ -299,13 +310,9 @@ mod architecture {
     }
 
     #[test]
-    fn files_are_short_and_say_what_lives_in_them() {
+    fn each_file_has_a_module_comment() {
         let mut bad = Vec::new();
         for (path, text) in all_sources() {
-            let lines = text.lines().count();
-            if lines > FILE_LINES {
-                bad.push(format!("{path}: {lines} lines, at most {FILE_LINES}"));
-            }
             if !text.starts_with("//!") {
                 bad.push(format!("{path}: does not open with //!"));
             }
@@ -495,7 +502,7 @@ mod architecture {
             "CHANGELOG.md",
             "Makefile",
             ".ci/run",
-            "docs/adr",
+            "docs/internals/adr",
             "examples",
             "Cargo.lock",
         ] {

@@ -1,4 +1,4 @@
-//! Services get the permissions for their calls only in the ways of `services/kit/src/principals.rs`.
+//! Services get the permissions for their calls only in the ways of `crates/kit/src/principals.rs`.
 
 #[cfg(test)]
 mod identities {
@@ -26,7 +26,7 @@ mod identities {
 
     fn find(root: &Path, path: &Path, found: &mut Vec<String>) {
         let name = path.strip_prefix(root).unwrap().display().to_string();
-        if name == "services/kit" || name.ends_with("tests") || name.ends_with("tests.rs") {
+        if name.ends_with("tests") || name.ends_with("tests.rs") {
             return;
         }
         if path.is_dir() {
@@ -49,9 +49,7 @@ mod identities {
     fn no_service_creates_permissions_by_itself() {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
         let mut found = Vec::new();
-        for folder in ["services", "aws/apis"] {
-            find(root, &root.join(folder), &mut found);
-        }
+        find(root, &root.join("services"), &mut found);
         assert!(found.is_empty(), "{found:#?}");
     }
 }

@@ -6,7 +6,12 @@ mod untrusted_input {
     use std::path::Path;
 
     /// The folders whose code reads the input of tenants and clients.
-    const FOLDERS: [&str; 4] = ["aws/apis/src", "aws/protocol/src", "core/src", "services"];
+    const FOLDERS: [&str; 4] = [
+        "crates/kit/src",
+        "crates/aws-protocol/src",
+        "crates/core/src",
+        "services",
+    ];
 
     /// The entry points of libraries that have no limits of their own.
     const UNBOUNDED: [&str; 9] = [
@@ -26,31 +31,36 @@ mod untrusted_input {
 
     /// The files that may call the libraries, each with the reason.
     const EXEMPT: [(&str, &str); 13] = [
-        ("aws/protocol/src/model/read.rs", "AWS's models"),
+        ("crates/aws-protocol/src/model/read.rs", "AWS's models"),
         (
-            "aws/protocol/src/pattern.rs",
+            "crates/aws-protocol/src/pattern.rs",
             "the patterns of AWS's models",
         ),
-        ("aws/protocol/src/proxy/reply.rs", "one member, or a string"),
-        ("aws/protocol/src/wire.rs", "the output of a handler"),
-        ("core/src/logs/level.rs", "one member"),
-        ("core/src/mapping/stream/tumbling.rs", "a raw value"),
-        ("core/src/messages/properties.rs", "tests"),
-        ("core/src/policy/keys.rs", "AWS's actions"),
-        ("core/src/store/document.rs", "a stored document"),
-        ("services/kit/src/cloudformation/mod.rs", "AWS's types"),
+        (
+            "crates/aws-protocol/src/proxy/reply.rs",
+            "one member, or a string",
+        ),
+        ("crates/aws-protocol/src/wire.rs", "the output of a handler"),
+        ("crates/core/src/logs/level.rs", "one member"),
+        ("crates/core/src/mapping/stream/tumbling.rs", "a raw value"),
+        ("crates/core/src/messages/properties.rs", "tests"),
+        ("crates/core/src/policy/keys.rs", "AWS's actions"),
+        ("crates/core/src/store/document.rs", "a stored document"),
+        ("crates/kit/src/cloudformation/mod.rs", "AWS's types"),
         (
             "services/cloudwatch/src/store.rs",
             "the response of a worker",
         ),
-        ("services/kit/src/sealed.rs", "a stored document"),
+        ("crates/kit/src/sealed.rs", "a stored document"),
         ("services/lambda/src/durable/store.rs", "a stored history"),
     ];
 
     fn find_calls(root: &Path, path: &Path, found: &mut Vec<String>) {
         let name = path.strip_prefix(root).unwrap().display().to_string();
+        // The embedded servers run in a process of their own, which has a memory limit.
+        let is_isolated = name == "services/storage";
         let is_test = name.ends_with("tests") || name.ends_with("tests.rs");
-        if is_test || EXEMPT.iter().any(|(file, _)| *file == name) {
+        if is_isolated || is_test || EXEMPT.iter().any(|(file, _)| *file == name) {
             return;
         }
         if path.is_dir() {

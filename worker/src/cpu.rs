@@ -1,5 +1,5 @@
 //! The saturation of the machine's CPUs. On saturated CPUs a new sandbox only slows down the others.
-//! Gateways decide with `is_served_soon` in `gateway/routing/src/rules/queue.rs`.
+//! Gateways decide with `is_served_soon` in `crates/routing/src/rules/queue.rs`.
 
 use std::sync::{Mutex, PoisonError};
 

@@ -1,6 +1,6 @@
 //! The check of the disk with the worker's data directory. When the disk stalls, gateways get a
 //! report: all new starts then hang, while heartbeats and warm sandboxes go on.
-//! `stalled` in `gateway/routing/src/rules/placement.rs` has the gateways' reaction.
+//! `stalled` in `crates/routing/src/rules/placement.rs` has the gateways' reaction.
 
 use std::fs::File;
 use std::io::{self, Write as _};

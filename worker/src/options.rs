@@ -15,7 +15,7 @@ use hearth_node::config::{DocumentedOptions, HumanDuration, HumanSize};
 use hearth_node::grpc::{ChannelOptions, ServerOptions};
 use hearth_node::telemetry::TelemetryOptions;
 use hearth_node::tls::TlsOptions;
-use hearth_registry::{RegistryOptions, RegistryOptionsError};
+use hearth_oci_registry::{RegistryOptions, RegistryOptionsError};
 use serde::{Deserialize, Serialize};
 
 use crate::sandbox::choice::NATIVE;
@@ -189,10 +189,10 @@ drain_timeout = "30s"
 # table oci.
 sandbox = "native"
 
-# Labels by which capacity providers select workers (see docs/capacity-providers.md): gpu = "yes", instance-type = "big".
+# Labels by which capacity providers select workers (see docs/services/capacity-providers.md): gpu = "yes", instance-type = "big".
 [labels]
 
-# OCI runtimes that make sandboxes too, by the name that a function's tag hearth:sandbox has (see docs/sandboxes.md).
+# OCI runtimes that make sandboxes too, by the name that a function's tag hearth:sandbox has (see docs/operate/sandboxes.md).
 [oci]
 # [oci.runc]
 # program = "/usr/sbin/runc"
@@ -203,14 +203,14 @@ sandbox = "native"
 # exit_status = "run"
 
 # The resources that are prepared in advance for cold starts
-# (docs/adr/0016-sandboxes-are-prepared.md).
+# (docs/internals/adr/0016-sandboxes-are-prepared.md).
 [pools]
 # Sandboxes of one kind that are ready at most: empty ones of each runtime, and stems, which have loaded its client; 0: none.
 each = 4
 # Memory that all of them may take, MB, of what no function has; by default 2 % of the memory offered, at most 512.
 # memory_mib = 256
 
-# The storage of function output, for `aws logs` and similar tools (docs/logs.md). It is in the
+# The storage of function output, for `aws logs` and similar tools (docs/services/logs.md). It is in the
 # folder logs of data_dir.
 [logs]
 # Whether anything is kept.
@@ -237,7 +237,7 @@ days = 15
 # Container registries; the same on gateways, which resolve references.
 [registries]
 "#,
-        hearth_registry::registries_sample!(),
+        hearth_oci_registry::registries_sample!(),
         r#"
 # TLS between nodes.
 [tls]

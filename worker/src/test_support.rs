@@ -13,7 +13,7 @@ use sha2::{Digest as _, Sha256};
 
 use crate::code::{CodeError, PackageSource};
 use hearth_core::image::{Descriptor, Reference};
-use hearth_registry::{Image, RegistryError};
+use hearth_oci_registry::{Image, RegistryError};
 
 pub(crate) const ACCOUNT: &str = "123456789012";
 

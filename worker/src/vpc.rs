@@ -1,5 +1,5 @@
 //! The network interfaces of this worker in private networks, and the addresses that sandboxes have
-//! of them (docs/adr/0039).
+//! of them (docs/internals/adr/0039).
 //!
 //! The controllers assign an interface. A sandbox takes one of its addresses without asking them.
 //! The worker asks for the firewalls once a second, and keeps the last ones while no controller

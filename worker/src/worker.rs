@@ -22,7 +22,7 @@ use hearth_node::metrics::Metrics;
 use hearth_node::net::{NetListener, SharedNet};
 use hearth_node::shutdown::Shutdown;
 use hearth_node::tls::{NodeRole, Tls, TlsError};
-use hearth_registry::Registry;
+use hearth_oci_registry::Registry;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tracing::{error, info, warn};

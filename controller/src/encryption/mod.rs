@@ -1,4 +1,4 @@
-//! Encryption at rest (docs/adr/0042). All Raft groups write their logs and snapshots through one
+//! Encryption at rest (docs/internals/adr/0042). All Raft groups write their logs and snapshots through one
 //! [`Storage`], and [`wrap`] encrypts everything that passes it.
 //!
 //! Each controller has a random data key in the file `data.key`, encrypted with the cluster's key.

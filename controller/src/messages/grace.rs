@@ -17,7 +17,7 @@ use super::machine::MessageMachine;
 use super::not_here;
 use crate::raft::Consensus;
 
-/// Time for consumers. They renew every 10 s (`gateway/routing/src/events/settle.rs`), and
+/// Time for consumers. They renew every 10 s (`crates/routing/src/events/settle.rs`), and
 /// may first ask a controller that has ended.
 const GRACE_MS: u64 = 15_000;
 /// Absence of a leader that does no harm: leases of live consumers have 20 s left when it begins.

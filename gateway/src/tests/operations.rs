@@ -1,4 +1,4 @@
-//! The list of operations in `docs/api.md`, which is made from the table of services.
+//! The list of operations in `docs/services/api.md`, which is made from the table of services.
 
 use std::path::Path;
 
@@ -51,7 +51,7 @@ fn check(page: &str, (begin, end): (&str, &str), wanted: &str) {
 
 #[test]
 fn pages_have_the_operations_and_the_resource_types_that_work() {
-    check("api.md", (BEGIN, END), &list());
+    check("services/api.md", (BEGIN, END), &list());
     let services = crate::services::Services::all();
     let types: Vec<String> = services
         .resource_types
@@ -63,7 +63,7 @@ fn pages_have_the_operations_and_the_resource_types_that_work() {
         "<!-- /resource types -->",
     );
     check(
-        "applications.md",
+        "start/applications.md",
         marks,
         &format!("\n{}\n", types.join("\n")),
     );

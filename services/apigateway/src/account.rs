@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use hearth_aws_apis::roles::authorize_pass;
+use hearth_apigateway_shared::roles::authorize_pass;
 use hearth_core::Arn;
 use hearth_kit::{Context, Error, New, TagError, TagRequest, TagRules, Tags};
 use serde_json::json;

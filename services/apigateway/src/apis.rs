@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use hearth_aws_apis::roles::RoleUses;
+use hearth_apigateway_shared::roles::RoleUses;
 use hearth_core::policy::Policy;
 use hearth_kit::{Context, Error, New, Sent, too_many_writers};
 use serde_json::{Map, Value, json};

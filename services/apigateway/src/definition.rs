@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use hearth_aws_apis::roles::RoleUses;
+use hearth_apigateway_shared::roles::RoleUses;
 use hearth_kit::{Context, Error, Found, Plan, too_many_writers};
 use serde::{Deserialize, Serialize};
 use serde_json::json;

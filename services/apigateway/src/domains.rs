@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use hearth_aws_apis::domains::{DomainError, check_name};
+use hearth_apigateway_shared::domains::{DomainError, check_name};
 use hearth_kit::{Context, Error, New, Sent, Stored as _, too_many_writers};
 use serde_json::{Map, Value, json};
 

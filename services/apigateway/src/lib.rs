@@ -39,8 +39,8 @@ mod vpc_links;
 
 use std::sync::LazyLock;
 
-use hearth_aws_apis::access_log::{self, AccessLogs};
-use hearth_aws_apis::jwt::Keys;
+use hearth_apigateway_shared::access_log::{self, AccessLogs};
+use hearth_apigateway_shared::jwt::Keys;
 use hearth_aws_protocol::model::{Model, Operation};
 use hearth_aws_protocol::shape::Location;
 use hearth_aws_protocol::validate::{Violation, refuse, violations};

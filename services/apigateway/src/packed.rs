@@ -7,7 +7,7 @@ use std::io::Read as _;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 use flate2::read::DeflateDecoder;
-use hearth_aws_apis::deflate::deflate;
+use hearth_apigateway_shared::deflate::deflate;
 use hearth_kit::{Context, Error, New, Plan, Stored};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};

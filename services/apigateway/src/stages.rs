@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use hearth_aws_apis::access_log;
+use hearth_apigateway_shared::access_log;
 use hearth_aws_protocol::model::Output;
 use hearth_kit::{Context, Error, New, Plan, Sent, too_many_writers};
 use serde::Serialize;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use hearth_aws_apis::roles::RoleUses;
+use hearth_apigateway_shared::roles::RoleUses;
 use hearth_aws_protocol::wire::{Answer, Members};
 use hearth_kit::{Context, Error, Found, New, Running, TagError, TagRequest, TagRules, Tags};
 use serde_json::{Value, json};

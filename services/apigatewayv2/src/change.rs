@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use hearth_aws_apis::roles::RoleUses;
+use hearth_apigateway_shared::roles::RoleUses;
 use hearth_kit::{Context, Error, Found, New, Plan, too_many_writers};
 use serde_json::{Value, json};
 

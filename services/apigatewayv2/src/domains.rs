@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use hearth_aws_apis::domains::{DomainError, check_name};
+use hearth_apigateway_shared::domains::{DomainError, check_name};
 use hearth_aws_protocol::wire::{Answer, Members};
 use hearth_kit::{Context, Error, Found, New, Running, Stored as _, too_many_writers};
 use serde_json::{Value, json};

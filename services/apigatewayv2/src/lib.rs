@@ -27,7 +27,7 @@ mod tests;
 
 use std::sync::LazyLock;
 
-use hearth_aws_apis::access_log::{self, AccessLogs};
+use hearth_apigateway_shared::access_log::{self, AccessLogs};
 use hearth_aws_protocol::model::Model;
 use hearth_kit::Service;
 

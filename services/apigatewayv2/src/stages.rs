@@ -1,6 +1,6 @@
 //! The operations on stages.
 
-use hearth_aws_apis::access_log;
+use hearth_apigateway_shared::access_log;
 use hearth_aws_protocol::wire::{Answer, Members};
 use hearth_kit::{Context, Error, Found, New, Running, too_many_writers};
 use serde_json::{Value, json};

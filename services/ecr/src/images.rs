@@ -4,7 +4,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use hearth_core::image::Reference;
 use hearth_kit::{Context, Error, timestamp};
-use hearth_registry::{Registry, RegistryError, RegistryOptions};
+use hearth_oci_registry::{Registry, RegistryError, RegistryOptions};
 
 use crate::model::{
     AuthorizationData, DescribeImagesRequest, DescribeImagesResponse, GetAuthorizationTokenRequest,

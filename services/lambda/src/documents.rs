@@ -95,7 +95,7 @@ pub(super) fn named(
     if let Some(snap_start) = document.snap_start.as_mut().filter(|_| is_ready)
         && snap_start.apply_on.as_deref() == Some("PublishedVersions")
     {
-        // The version's sandboxes are prepared, as those of all versions are (docs/adr/0016).
+        // The version's sandboxes are prepared, as those of all versions are (docs/internals/adr/0016).
         snap_start.optimization_status = Some("On".to_owned());
     }
     document

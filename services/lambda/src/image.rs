@@ -9,7 +9,7 @@ use std::time::Duration;
 use hearth_aws_protocol::ApiError;
 use hearth_core::function::CodeRef;
 use hearth_core::image::{ManifestError, Reference, manifest};
-use hearth_registry::RegistryError;
+use hearth_oci_registry::RegistryError;
 
 /// The longest time to resolve a reference. It is shorter than clients wait for an answer.
 const DEADLINE: Duration = Duration::from_secs(30);

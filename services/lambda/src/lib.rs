@@ -47,7 +47,7 @@ mod scaling;
 mod signature;
 mod signing;
 #[cfg(test)]
-#[path = "../../../gateway/routing/src/testing.rs"]
+#[path = "../../../crates/routing/src/testing.rs"]
 mod testing;
 #[cfg(test)]
 mod tests;

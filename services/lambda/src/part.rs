@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 use hearth_core::ids::MonotonicMs;
 use hearth_kit::Context;
 use hearth_node::Seams;
-use hearth_registry::{Registry, RegistryOptions};
+use hearth_oci_registry::{Registry, RegistryOptions};
 use hearth_routing::{Blobs, Controllers, Events, Functions};
 use tokio::sync::Semaphore;
 

@@ -6,7 +6,7 @@
 //! - `pipes` has the handlers. `source` makes the settings of an event source mapping
 //!   from those of a pipe's source.
 //! - The readers of event sources read a pipe's source as they read that of a mapping
-//!   (`gateway/routing/src/sources/`). They hand each batch over to [`pass`].
+//!   (`crates/routing/src/sources/`). They hand each batch over to [`pass`].
 //! - `events` makes single events of a batch, `input` has the templates, and `target` calls
 //!   enrichments and targets.
 

@@ -25,7 +25,7 @@ def arguments():
     parser.add_argument("--base", metavar="LABEL=FILE", help="an earlier executable, which takes turns with that of this tree")
     parser.add_argument("--peers", action="store_true", help="also start and measure MiniStack, Knative's queue-proxy and workerd")
     parser.add_argument("--url", metavar="NAME=URL", action="append", default=[], help="one more server, which answers a POST with its JSON")
-    parser.add_argument("--write", action="store_true", help="write docs/benchmarks.md and its chart, instead of printing the tables")
+    parser.add_argument("--write", action="store_true", help="write docs/internals/benchmarks.md and its chart, instead of printing the tables")
     return parser.parse_args()
 
 
@@ -67,7 +67,7 @@ def main(options):
     if not options.write:
         print("\n\n".join(parts.values()))
         return
-    page = ROOT / "docs/benchmarks.md"
+    page = ROOT / "docs/internals/benchmarks.md"
     parts["chart"] = "![Answers a second, and latencies by percentile](benchmarks.svg)"
     written = lambda marked: f"<!-- {marked[1]} -->\n{parts[marked[1]]}\n<!-- end -->"
     page.write_text(re.sub(r"<!-- (\w+) -->\n.*?<!-- end -->", written, page.read_text(), flags=re.DOTALL))

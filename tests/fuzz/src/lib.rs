@@ -28,14 +28,14 @@ mod foreach;
 mod functions;
 #[path = "../../../services/logs/src/insights/mod.rs"]
 mod insights;
-#[path = "../../../storage/src/limits/mod.rs"]
+#[path = "../../../services/storage/src/limits/mod.rs"]
 mod limits;
 #[path = "../../../services/cloudwatch/src/math.rs"]
 mod math;
 #[path = "../../../gateway/src/outside/partiql.rs"]
 mod partiql;
 mod targets;
-#[path = "../../../aws/apis/src/vtl/mod.rs"]
+#[path = "../../../services/apigateway-shared/src/vtl/mod.rs"]
 mod vtl;
 
 /// A function that runs one input.

@@ -8,7 +8,7 @@ use hearth_core::planted::Bug;
 
 use super::side_by_side;
 
-/// The bugs that the simulation of permits finds (`core/tests/permits_planted.rs`). That simulation
+/// The bugs that the simulation of permits finds (`crates/core/tests/permits_planted.rs`). That simulation
 /// is a hundred times as fast, so these bugs are looked for here only when named.
 const OF_PERMITS: [Bug; 9] = [
     Bug::StaleGrantAccepted,

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use hearth_core::ids::Digest;
-use hearth_registry::RegistryError;
+use hearth_oci_registry::RegistryError;
 
 use super::image::LayerError;
 use super::unpack::UnpackError;

@@ -24,7 +24,7 @@ use futures::future::{BoxFuture, Shared};
 use hearth_core::function::CodeRef;
 use hearth_core::ids::Digest;
 use hearth_core::image::{Descriptor, Reference};
-use hearth_registry::Image;
+use hearth_oci_registry::Image;
 use nix::fcntl::{AT_FDCWD, RenameFlags, renameat2};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tracing::{Instrument, debug_span, warn};

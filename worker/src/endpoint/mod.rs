@@ -3,7 +3,7 @@
 //! without configuration, also where functions have no network.
 //!
 //! Programs may speak TLS to the endpoint, as custom resources of CDK do at [`HTTPS_ADDRESS`]. The
-//! worker takes the TLS off. Gateways get plain HTTP in any case (docs/adr/0036).
+//! worker takes the TLS off. Gateways get plain HTTP in any case (docs/internals/adr/0036).
 //!
 //! - [`gateways`]: the addresses of the gateways;
 //! - [`relay`]: one connection.

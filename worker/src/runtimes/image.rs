@@ -14,8 +14,8 @@ use std::path::Path;
 use hearth_core::image::Reference;
 use hearth_core::image::manifest::architecture;
 use hearth_node::blocking;
-use hearth_registry::Image;
-pub use hearth_registry::{Registry, RegistryOptions};
+use hearth_oci_registry::Image;
+pub use hearth_oci_registry::{Registry, RegistryOptions};
 
 use super::build_dir::BuildDir;
 use super::install::{CACHE, InstallError, Installed, Installer, disk};

@@ -21,7 +21,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use hearth_node::clock::{Clock as _, SystemClock};
-use hearth_registry::RegistryError;
+use hearth_oci_registry::RegistryError;
 use sha2::{Digest as _, Sha256};
 use tokio::process::Command;
 

@@ -5,8 +5,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use hearth_aws_apis::authorization::{INVOKE, verify_signature};
-use hearth_aws_apis::jwt::{self, Keys, Refused, Wanted};
+use hearth_apigateway_shared::authorization::{INVOKE, verify_signature};
+use hearth_apigateway_shared::jwt::{self, Keys, Refused, Wanted};
 use hearth_aws_protocol::codes as shared;
 use hearth_core::Arn;
 use hearth_core::bounded::java::JavaRegex;

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::{Either, select};
-use hearth_aws_apis::functions::{FunctionTarget, TENANT_HEADER, function_of};
-use hearth_aws_apis::mapping::{Mapping, Place, with_variables};
-use hearth_aws_apis::roles::{CALLER_CREDENTIALS, PRINCIPAL, assume_role};
+use hearth_apigateway_shared::functions::{FunctionTarget, TENANT_HEADER, function_of};
+use hearth_apigateway_shared::mapping::{Mapping, Place, with_variables};
+use hearth_apigateway_shared::roles::{CALLER_CREDENTIALS, PRINCIPAL, assume_role};
 use hearth_kit::requests::Invoke;
 use hearth_kit::{Context, Failure, Invoked, Streamed};
 use http::{HeaderMap, HeaderName, HeaderValue, Response};

@@ -6,11 +6,11 @@ use std::borrow::Cow;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use hearth_aws_apis::endpoint::{Received, Sent};
-use hearth_aws_apis::functions::{FunctionTarget, function_of};
-use hearth_aws_apis::mapping::{Given, Place, with_variables};
-use hearth_aws_apis::vtl::{self, Overrides, Template};
-use hearth_aws_apis::{services, web};
+use hearth_apigateway_shared::endpoint::{Received, Sent};
+use hearth_apigateway_shared::functions::{FunctionTarget, function_of};
+use hearth_apigateway_shared::mapping::{Given, Place, with_variables};
+use hearth_apigateway_shared::vtl::{self, Overrides, Template};
+use hearth_apigateway_shared::{services, web};
 use hearth_kit::Failure;
 use http::header::{
     ACCEPT, CONTENT_ENCODING, CONTENT_TYPE, HOST, HeaderMap, HeaderName, HeaderValue,

@@ -34,9 +34,9 @@ mod validate;
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
-use hearth_aws_apis::access_log::{self, AccessLogs};
-use hearth_aws_apis::authorization::has_dot_segment;
-use hearth_aws_apis::metrics::Ended;
+use hearth_apigateway_shared::access_log::{self, AccessLogs};
+use hearth_apigateway_shared::authorization::has_dot_segment;
+use hearth_apigateway_shared::metrics::Ended;
 use hearth_core::usage::items::REST_REQUESTS;
 use hearth_kit::{Context, Front, Served};
 use http::{HeaderValue, Request, Response, StatusCode};

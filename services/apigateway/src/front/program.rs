@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use hearth_aws_apis::mapping::Mapping;
-use hearth_aws_apis::vtl::Template;
+use hearth_apigateway_shared::mapping::Mapping;
+use hearth_apigateway_shared::vtl::Template;
 use hearth_core::bounded::java::JavaRegex;
 use hearth_core::bounded::regex;
 use hearth_core::policy::Policy;

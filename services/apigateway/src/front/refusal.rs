@@ -3,8 +3,8 @@
 //! <https://docs.aws.amazon.com/apigateway/latest/developerguide/supported-gateway-response-types.html>
 
 use bytes::Bytes;
-use hearth_aws_apis::mapping::EXPANDED_MAX_BYTES;
-use hearth_aws_apis::mapping::{Mapping, Place};
+use hearth_apigateway_shared::mapping::EXPANDED_MAX_BYTES;
+use hearth_apigateway_shared::mapping::{Mapping, Place};
 use http::{HeaderName, HeaderValue, Response, StatusCode};
 use serde_json::{Map, Value, json};
 

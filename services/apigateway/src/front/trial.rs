@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use hearth_aws_apis::authorization::has_dot_segment;
+use hearth_apigateway_shared::authorization::has_dot_segment;
 use hearth_kit::{Context, Error};
 use http::{HeaderMap, Request, Response};
 use serde_json::{Map, Value, json};

@@ -14,7 +14,7 @@ mod security;
 
 use std::collections::BTreeMap;
 
-use hearth_aws_apis::openapi::{disables_default_endpoint, endpoint_configuration};
+use hearth_apigateway_shared::openapi::{disables_default_endpoint, endpoint_configuration};
 use hearth_core::bounded::yaml::{self, Dialect};
 use hearth_kit::{Context, Error};
 use serde_json::{Map, Value, json};

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use hearth_aws_apis::authorization::InvokeRequest;
+use hearth_apigateway_shared::authorization::InvokeRequest;
 use hearth_aws_protocol::proxy::request;
 use hearth_kit::{Context, Signer};
 use http::header::USER_AGENT;

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use hearth_aws_apis::authorization::{InvokeRequest, verify_signature};
-use hearth_aws_apis::jwt::{self, Refused, Wanted};
+use hearth_apigateway_shared::authorization::{InvokeRequest, verify_signature};
+use hearth_apigateway_shared::jwt::{self, Refused, Wanted};
 use hearth_core::policy::{Policy, Said};
 use http::header::{HeaderValue, WWW_AUTHENTICATE};
 use http::{Response, StatusCode};

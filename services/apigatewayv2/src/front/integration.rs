@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::{Either, select};
-use hearth_aws_apis::functions::FunctionTarget;
-use hearth_aws_apis::roles::assume_role;
+use hearth_apigateway_shared::functions::FunctionTarget;
+use hearth_apigateway_shared::roles::assume_role;
 use hearth_aws_protocol::proxy::reply::Reply;
 use hearth_kit::Context;
 use http::header::{

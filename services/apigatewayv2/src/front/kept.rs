@@ -4,7 +4,7 @@
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use hearth_aws_apis::jwt::Keys;
+use hearth_apigateway_shared::jwt::Keys;
 use serde_json::{Map, Value};
 
 use crate::settings::Throttle;

@@ -20,9 +20,9 @@ mod tests;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use hearth_aws_apis::access_log::{self, AccessLogs};
-use hearth_aws_apis::authorization::has_dot_segment;
-use hearth_aws_apis::metrics::Ended;
+use hearth_apigateway_shared::access_log::{self, AccessLogs};
+use hearth_apigateway_shared::authorization::has_dot_segment;
+use hearth_apigateway_shared::metrics::Ended;
 use hearth_core::usage::items::HTTP_REQUESTS;
 use hearth_kit::{Context, Front, Served};
 use http::header::{CONTENT_TYPE, HeaderValue};

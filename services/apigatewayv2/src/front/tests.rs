@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
-use hearth_aws_apis::authorization::InvokeRequest;
+use hearth_apigateway_shared::authorization::InvokeRequest;
 use hearth_kit::{Invoked, run};
 use http::{Request, Response};
 use serde_json::{Value, json};

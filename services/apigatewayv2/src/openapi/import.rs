@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use hearth_aws_apis::openapi::disables_default_endpoint;
+use hearth_apigateway_shared::openapi::disables_default_endpoint;
 use hearth_kit::Error;
 use serde_json::{Map, Value, json};
 

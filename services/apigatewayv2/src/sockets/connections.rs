@@ -11,7 +11,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
 use futures::SinkExt as _;
 use futures::channel::mpsc::Sender;
-use hearth_aws_apis::authorization::verify_signature;
+use hearth_apigateway_shared::authorization::verify_signature;
 use hearth_aws_protocol::proxy::request::{joined, percent_decoded};
 use hearth_core::store::TRANSACTION_MAX;
 use hearth_kit::{Context, Kept, Message, New, Stored};

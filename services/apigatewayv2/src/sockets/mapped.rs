@@ -4,12 +4,12 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use hearth_aws_apis::endpoint::{Received, Sent};
-use hearth_aws_apis::functions::{FunctionTarget, function_of};
-use hearth_aws_apis::mapping::{Given, Mapping, Place};
-use hearth_aws_apis::roles::assume_role;
-use hearth_aws_apis::vtl::{self, Template};
-use hearth_aws_apis::{services, web};
+use hearth_apigateway_shared::endpoint::{Received, Sent};
+use hearth_apigateway_shared::functions::{FunctionTarget, function_of};
+use hearth_apigateway_shared::mapping::{Given, Mapping, Place};
+use hearth_apigateway_shared::roles::assume_role;
+use hearth_apigateway_shared::vtl::{self, Template};
+use hearth_apigateway_shared::{services, web};
 use hearth_aws_protocol::proxy::reply::Reply;
 use hearth_core::bounded::java::JavaRegex;
 use hearth_core::bounded::{LimitExceeded, regex};
@@ -160,7 +160,9 @@ impl Message<'_> {
     fn variable(&self, name: &str) -> Option<String> {
         let (place, path) = name.trim_start_matches("route.").split_once('.')?;
         match place {
-            "context" => hearth_aws_apis::access_log::member(&self.event["requestContext"], path),
+            "context" => {
+                hearth_apigateway_shared::access_log::member(&self.event["requestContext"], path)
+            }
             "stageVariables" => self.variables.get(path)?.as_str().map(str::to_owned),
             "request" => match path.split_once('.')? {
                 ("body", path) => part_of_body(self.body().as_bytes(), path),

@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::{SinkExt as _, StreamExt as _};
-use hearth_aws_apis::access_log::{self, AccessLogs};
+use hearth_apigateway_shared::access_log::{self, AccessLogs};
 use hearth_aws_protocol::proxy::reply::Reply;
 use hearth_core::usage::items::SOCKET_MESSAGES;
 use hearth_kit::{Accept, Context, Message, Socket};

@@ -1,4 +1,4 @@
-//! Tests of routing and decoding against botocore itself: `aws/protocol/vectors/record_requests.py`
+//! Tests of routing and decoding against botocore itself: `crates/aws-protocol/vectors/record_requests.py`
 //! serialised an input of every operation.
 
 use std::collections::BTreeMap;
@@ -25,7 +25,7 @@ struct RecordedRequest {
 
 fn recorded() -> Recorded {
     serde_json::from_str(include_str!(
-        "../../../../aws/protocol/vectors/requests.json"
+        "../../../../crates/aws-protocol/vectors/requests.json"
     ))
     .unwrap()
 }

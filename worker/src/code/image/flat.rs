@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::io;
 use std::path::Path;
 
-use hearth_registry::Image;
+use hearth_oci_registry::Image;
 
 use super::layer::{self, Budget, LayerError};
 use super::{overlay, root};

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use futures::FutureExt as _;
 use hearth_core::image::{Descriptor, Manifest};
 use hearth_node::metrics::Metrics;
-use hearth_registry::Image;
+use hearth_oci_registry::Image;
 use sha2::Sha256;
 
 use super::*;

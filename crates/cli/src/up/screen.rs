@@ -1,0 +1,148 @@
+//! The text that `hearth up` prints for people: progress on a terminal, then the next steps.
+
+use std::collections::BTreeSet;
+use std::fmt::Write as _;
+use std::io::IsTerminal as _;
+
+use hearth_worker::runtimes;
+
+use super::plan::{Cluster, Role};
+use super::ready::Announcement;
+use crate::cli::{AuthMode, DEFAULT_RUNTIMES_DIR, UpArgs};
+use crate::show;
+
+/// Whether a person watches the start. If so, the terminal shows progress, and the log goes to a
+/// file. `--log` asks for the log itself.
+pub(super) fn is_watched(args: &UpArgs) -> bool {
+    args.log.is_none() && std::io::stdout().is_terminal() && std::io::stderr().is_terminal()
+}
+
+/// Prints a text for the person at the terminal. The cluster goes on if the terminal is closed.
+pub(super) fn print(text: &str) {
+    let _ = show(std::io::stdout(), text);
+}
+
+/// Nodes that the terminal has shown as ready.
+#[derive(Debug, Default)]
+pub(super) struct Progress {
+    shown: BTreeSet<u64>,
+}
+
+impl Progress {
+    /// Returns a line for each node that has become ready since the last call.
+    pub(super) fn lines(&mut self, cluster: &Cluster, ready: &[bool]) -> String {
+        let nodes = cluster.nodes.iter().zip(ready);
+        nodes
+            .filter(|(node, ready)| **ready && self.shown.insert(node.id))
+            .fold(String::new(), |mut text, (node, _)| {
+                // Writing to a string never fails.
+                let _ = writeln!(text, "  {} {} is ready", node.role.as_str(), node.id);
+                text
+            })
+    }
+}
+
+/// Returns the nodes of a cluster in words: "1 controller, 2 workers, 2 gateways".
+pub(super) fn nodes(cluster: &Cluster) -> String {
+    [Role::Controller, Role::Worker, Role::Gateway]
+        .map(|role| match super::addresses(cluster, role).count() {
+            1 => format!("1 {}", role.as_str()),
+            count => format!("{count} {}s", role.as_str()),
+        })
+        .join(", ")
+}
+
+/// Returns the settings for a client and a first command to try.
+pub(super) fn next_steps(announcement: &Announcement<'_>) -> String {
+    let (args, cluster) = (announcement.args, announcement.cluster);
+    let gateway = super::addresses(cluster, Role::Gateway).next();
+    let endpoint = gateway.map_or_else(String::new, |addr| format!("http://{addr}"));
+    let mut text = format!(
+        "\nHearth is ready at {endpoint}. Ctrl-C stops it.\n\n\
+         Set this in another terminal:\n\n  \
+         export AWS_ENDPOINT_URL={endpoint}\n  \
+         export AWS_ACCESS_KEY_ID={}\n  \
+         export AWS_SECRET_ACCESS_KEY={}\n  \
+         export AWS_DEFAULT_REGION={}\n\n\
+         Then try:\n\n  \
+         aws --endpoint-url {endpoint} lambda list-functions\n",
+        announcement.credentials.access_key_id,
+        announcement.credentials.secret_access_key,
+        cluster.region,
+    );
+    if runtimes::installed(&args.runtimes_dir).is_empty() {
+        text += "\nNo runtime is installed yet. Python functions need this one:\n\n  \
+                 hearth runtime install python3.11";
+        if args.runtimes_dir.as_os_str() != DEFAULT_RUNTIMES_DIR {
+            text += &format!(" --runtimes-dir {}", args.runtimes_dir.display());
+        }
+        text += "\n";
+    }
+    let own = [
+        ("S3", &args.endpoints.s3),
+        ("DynamoDB", &args.endpoints.dynamodb),
+    ];
+    let own = own.iter().filter(|(_, endpoint)| !endpoint.url.is_empty());
+    let own: Vec<&str> = own.map(|(name, _)| *name).collect();
+    if !own.is_empty() {
+        text += &format!(
+            "\nThe data of {} is on this machine alone. docs/services/storage.md has servers for production.\n",
+            own.join(" and ")
+        );
+    }
+    if args.auth == AuthMode::Any {
+        text += "\nWARNING: --auth any accepts every request, whatever its signature. \
+                 Use it for development only.\n";
+    }
+    if announcement.is_watched {
+        text += &format!("\nFull log: {}\n", announcement.log_files().display());
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::SocketAddr;
+
+    use super::super::plan::{FORMAT, Node};
+    use super::*;
+
+    fn cluster(nodes: &[(Role, u64)]) -> Cluster {
+        let addr = SocketAddr::from(([127, 0, 0, 1], 1));
+        let node = |&(role, id)| Node {
+            role,
+            id,
+            addr,
+            admin_addr: addr,
+        };
+        Cluster {
+            format: FORMAT,
+            cluster_id: "c".to_owned(),
+            region: "us-east-1".to_owned(),
+            account_id: "000000000000".to_owned(),
+            nodes: nodes.iter().map(node).collect(),
+        }
+    }
+
+    #[test]
+    fn each_node_is_shown_once_when_it_is_ready() {
+        let cluster = cluster(&[
+            (Role::Controller, 1),
+            (Role::Worker, 101),
+            (Role::Worker, 102),
+            (Role::Gateway, 201),
+        ]);
+        assert_eq!(nodes(&cluster), "1 controller, 2 workers, 1 gateway");
+        let mut progress = Progress::default();
+        let mut lines = |ready: [bool; 4]| progress.lines(&cluster, &ready);
+        assert_eq!(lines([false; 4]), "");
+        let first = lines([true, false, true, false]);
+        let expected = "  controller 1 is ready\n  worker 102 is ready\n";
+        assert_eq!(first, expected);
+        assert_eq!(
+            lines([false, false, true, true]),
+            "  gateway 201 is ready\n"
+        );
+        assert_eq!(lines([true; 4]), "  worker 101 is ready\n");
+    }
+}

@@ -1,0 +1,368 @@
+//! Metadata operations that gateways request from controllers, and the replies. They travel as JSON
+//! inside one gRPC method (docs/internals/adr/0002). The commands in the log are the controller's own.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use crate::attached::AttachedChange;
+use crate::function::{CodeRef, ConfigPatch, Function, FunctionConfig, State};
+use crate::ids::{AccountId, Version};
+use crate::name::{FunctionName, Qualifier};
+use crate::provider::{Labels, Place};
+use crate::store::{Conflict, DocumentQuery, Page, Transaction};
+use crate::versions::{ProvisionedStatus, Scaling, Weight};
+
+/// A metadata operation.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ControlRequest {
+    /// Makes a function. The reply is [`ControlReply::Function`].
+    CreateFunction {
+        /// The owner.
+        account: AccountId,
+        /// The name, which must be free.
+        name: FunctionName,
+        /// The complete configuration.
+        config: FunctionConfig,
+        /// The code, already in the blob store.
+        code: CodeRef,
+        /// Tags.
+        tags: BTreeMap<String, String>,
+        /// ARN of the code signing configuration that the function's code has to meet.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        code_signing: Option<String>,
+    },
+    /// Changes a function's code. The reply is [`ControlReply::Function`].
+    UpdateFunctionCode {
+        /// The owner.
+        account: AccountId,
+        /// The function.
+        name: FunctionName,
+        /// The code, already in the blob store.
+        code: CodeRef,
+        /// The instruction sets, if the request has them.
+        architectures: Option<Vec<String>>,
+        /// The expected revision. The request is refused for any other one.
+        revision_id: Option<String>,
+        /// Whether the controller only checks the request and changes nothing.
+        dry_run: bool,
+    },
+    /// Changes a function's configuration. The reply is [`ControlReply::Function`].
+    UpdateFunctionConfiguration {
+        /// The owner.
+        account: AccountId,
+        /// The function.
+        name: FunctionName,
+        /// The members of the request.
+        patch: ConfigPatch,
+        /// The expected revision. The request is refused for any other one.
+        revision_id: Option<String>,
+    },
+    /// Deletes a function. The reply is [`ControlReply::Done`].
+    DeleteFunction {
+        /// The owner.
+        account: AccountId,
+        /// The function.
+        name: FunctionName,
+    },
+    /// Returns a function, with a linearizable read. The reply is [`ControlReply::Function`].
+    GetFunction {
+        /// The owner.
+        account: AccountId,
+        /// The function.
+        name: FunctionName,
+    },
+    /// Lists functions by name. The reply is [`ControlReply::Functions`].
+    ListFunctions {
+        /// The owner.
+        account: AccountId,
+        /// The name that the list begins after.
+        after: Option<FunctionName>,
+        /// The highest number of functions in the reply.
+        limit: usize,
+    },
+    /// Sets the reserved concurrency; `None` removes the reservation. The reply is
+    /// [`ControlReply::Function`].
+    SetReservedConcurrency {
+        /// The owner.
+        account: AccountId,
+        /// The function.
+        name: FunctionName,
+        /// The limit.
+        reserved: Option<u32>,
+    },
+    /// Changes a function's tags. The reply is the function.
+    TagFunction {
+        /// The owner.
+        account: AccountId,
+        /// The function.
+        name: FunctionName,
+        /// Tags to set.
+        set: BTreeMap<String, String>,
+        /// Tags to remove.
+        remove: Vec<String>,
+    },
+    /// Makes or updates a function, and then publishes a version of it. The reply is that of
+    /// `first`.
+    ThenPublish {
+        /// `CreateFunction` or `UpdateFunctionCode`.
+        first: Box<Self>,
+    },
+    /// Changes a function's versions, aliases or provisioned concurrency. The reply is
+    /// [`ControlReply::Function`].
+    ChangeVersions {
+        /// The owner.
+        account: AccountId,
+        /// The function.
+        name: FunctionName,
+        /// The change.
+        change: VersionChange,
+    },
+    /// Changes a function's other settings. The reply is [`ControlReply::Function`].
+    ChangeAttached {
+        /// The owner.
+        account: AccountId,
+        /// The function.
+        name: FunctionName,
+        /// The change.
+        change: Box<AttachedChange>,
+    },
+    /// Carries out a transaction on documents. The reply is [`ControlReply::Transacted`].
+    Transact {
+        /// The checks and writes.
+        transaction: Transaction,
+    },
+    /// Carries out a write of a function if the checks of a transaction hold. The transaction's
+    /// writes are made if the function's is accepted. The reply is that to `first`, or
+    /// [`ControlReply::Transacted`] with the check that does not hold.
+    WithDocuments {
+        /// The write of the function.
+        first: Box<Self>,
+        /// The checks and writes.
+        transaction: Transaction,
+    },
+    /// Tells the functions that name a capacity provider which workers it selects now. The reply is
+    /// [`ControlReply::Done`].
+    PlaceFunctions {
+        /// The owner.
+        account: AccountId,
+        /// The provider and its selector.
+        place: Place,
+    },
+    /// Lists the versions of functions that name an ARN, such as that of a capacity provider, by
+    /// function, `$LATEST` first. The reply is [`ControlReply::Dependents`].
+    ListDependents {
+        /// The owner.
+        account: AccountId,
+        /// The ARN.
+        arn: String,
+        /// Versions after this one.
+        after: Option<(FunctionName, Version)>,
+        /// The highest number of versions.
+        limit: usize,
+    },
+    /// Reads documents, with a linearizable read. The reply is [`ControlReply::Documents`].
+    QueryDocuments {
+        /// The owner.
+        account: AccountId,
+        /// The documents that are wanted.
+        query: DocumentQuery,
+    },
+    /// Returns a function's provisioned concurrency, from the leader's reports of the workers. The
+    /// reply is [`ControlReply::Provisioned`].
+    GetProvisioned {
+        /// The owner.
+        account: AccountId,
+        /// The function.
+        name: FunctionName,
+    },
+    /// Returns limits and usage of an account. The reply is [`ControlReply::Account`].
+    GetAccount {
+        /// The account.
+        account: AccountId,
+    },
+    /// Returns the state of the cluster. The reply is [`ControlReply::Cluster`].
+    ClusterStatus,
+}
+
+/// A change of a function's versions, aliases or provisioned concurrency. It is stored in the log
+/// in this form: variants and fields keep their meaning, and are only ever added.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum VersionChange {
+    /// Publishes `$LATEST`, unless nothing has changed since the last time.
+    Publish {
+        /// The expected digest of the code, in base64. The request is refused for any other one.
+        code_sha256: Option<String>,
+        /// The description of the version, in place of the function's own.
+        description: Option<String>,
+        /// The expected revision. The request is refused for any other one.
+        revision_id: Option<String>,
+    },
+    /// Deletes a version. A version that does not exist is no error.
+    Delete {
+        /// The version's number.
+        version: u64,
+    },
+    /// Makes an alias.
+    CreateAlias {
+        /// The name, which must be free.
+        alias: String,
+        /// The version that the alias points to.
+        version: Version,
+        /// Free text.
+        description: String,
+        /// Shares of other versions.
+        weights: BTreeMap<u64, Weight>,
+    },
+    /// Changes an alias, for the members of the request.
+    UpdateAlias {
+        /// The alias's name.
+        alias: String,
+        /// The version that the alias points to.
+        version: Option<Version>,
+        /// Free text.
+        description: Option<String>,
+        /// Shares of other versions.
+        weights: Option<BTreeMap<u64, Weight>>,
+        /// The expected revision. The request is refused for any other one.
+        revision_id: Option<String>,
+    },
+    /// Deletes an alias. An alias that does not exist is no error.
+    DeleteAlias {
+        /// The alias's name.
+        alias: String,
+    },
+    /// Sets the provisioned concurrency of a version: the number of sandboxes that are kept
+    /// initialised.
+    PutProvisioned {
+        /// The version or alias.
+        qualifier: Qualifier,
+        /// The number of sandboxes.
+        requested: u32,
+    },
+    /// Removes the provisioned concurrency.
+    DeleteProvisioned {
+        /// The version or alias.
+        qualifier: Qualifier,
+    },
+    /// Sets the number of sandboxes that a published version may have.
+    Scale {
+        /// The version's number.
+        version: u64,
+        /// The limits; `None` sets no limit.
+        scaling: Option<Scaling>,
+    },
+}
+
+/// The reply to a [`ControlRequest`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ControlReply {
+    /// The function after the operation.
+    Function(Box<Function>),
+    /// A page of functions.
+    Functions {
+        /// The functions.
+        functions: Vec<Function>,
+        /// Whether there are more after the last one.
+        more: bool,
+    },
+    /// Versions of functions that name an ARN.
+    Dependents {
+        /// The versions with their states.
+        versions: Vec<(FunctionName, Version, State)>,
+        /// Whether there are more after the last one.
+        more: bool,
+    },
+    /// The revision of all documents that the transaction wrote, or the check that did not hold.
+    Transacted(Result<u64, Conflict>),
+    /// A page of documents.
+    Documents(Page),
+    /// Provisioned concurrency.
+    Provisioned {
+        /// The function, with the requested provisioned concurrency.
+        function: Box<Function>,
+        /// The status of each version's provisioned concurrency.
+        status: BTreeMap<u64, ProvisionedStatus>,
+    },
+    /// Account limits and usage.
+    Account(AccountSummary),
+    /// The state of the cluster.
+    Cluster(ClusterSummary),
+    /// A reply without contents.
+    Done,
+}
+
+impl ControlReply {
+    /// The name of the variant, for logs and errors: the values may hold the environments of
+    /// functions.
+    pub fn variant(&self) -> String {
+        let shown = format!("{self:?}");
+        shown.chars().take_while(|c| c.is_alphanumeric()).collect()
+    }
+}
+
+/// Limits and usage of an account.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AccountSummary {
+    /// Concurrent executions the account may have.
+    pub concurrency_limit: u32,
+    /// The part of the limit that is not reserved.
+    pub unreserved: u32,
+    /// Code storage the account may use, bytes.
+    pub code_storage_limit_bytes: u64,
+    /// Code storage that the account uses, bytes.
+    pub code_bytes: u64,
+    /// The number of functions of the account.
+    pub functions: u64,
+}
+
+/// The state of the cluster, in the view of the answering controller.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ClusterSummary {
+    /// The cluster's id.
+    pub cluster_id: String,
+    /// The leader's node id, if it is known.
+    pub leader: Option<u64>,
+    /// The Raft term.
+    pub term: u64,
+    /// The applied log index.
+    pub applied: u64,
+    /// The nodes.
+    pub nodes: Vec<NodeSummary>,
+}
+
+/// One node.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NodeSummary {
+    /// Node id.
+    pub id: u64,
+    /// `controller`, `worker` or `gateway`.
+    pub role: String,
+    /// The address on which the node listens.
+    pub addr: String,
+    /// Whether the leader heard the node lately.
+    pub alive: bool,
+    /// Running sandboxes (workers).
+    pub sandboxes: u32,
+    /// Memory that no sandbox has, MB (workers).
+    pub free_memory_mib: u64,
+    /// Memory for sandboxes, MB (workers).
+    #[serde(default)]
+    pub memory_mib: u64,
+    /// Invocations in flight (workers).
+    #[serde(default)]
+    pub in_flight: u32,
+    /// Whether the node finishes its work and accepts no more, or is about to do so.
+    #[serde(default)]
+    pub draining: bool,
+    /// Milliseconds since the leader last heard the node. `None` if it never did in its term, and
+    /// for other roles.
+    #[serde(default)]
+    pub silent_ms: Option<u64>,
+    /// The node's release, if it is known.
+    #[serde(default)]
+    pub release: String,
+    /// The labels by which capacity providers select the node (workers).
+    #[serde(default, skip_serializing_if = "Labels::is_empty")]
+    pub labels: Labels,
+}

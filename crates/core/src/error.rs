@@ -1,0 +1,107 @@
+//! The error of all Hearth's interfaces: a fixed set of codes, and a message for the user without
+//! internal details. The codes of the protocols are elsewhere: `crates/aws-protocol` for AWS errors,
+//! `proto/src/status.rs` for gRPC.
+
+use serde::{Deserialize, Serialize};
+
+/// The reason why an operation was refused or failed. The set is closed and in alphabetical order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub enum ErrorCode {
+    /// The caller is not allowed to do this. Nothing happened.
+    AccessDenied,
+    /// The name exists already. Nothing happened.
+    AlreadyExists,
+    /// The named code signing configuration does not exist. Nothing happened.
+    CodeSigningConfigNotFound,
+    /// The account's code storage is full. Nothing happened.
+    CodeStorageExceeded,
+    /// The code is not signed as the function's code signing configuration demands. Nothing
+    /// happened.
+    CodeVerificationFailed,
+    /// Other resources depend on this one, so it cannot be deleted. Nothing happened.
+    DeleteConflict,
+    /// A fault of Hearth's own. It is not known whether anything happened.
+    Internal,
+    /// The signature is for other code. Nothing happened.
+    InvalidCodeSignature,
+    /// A parameter has the right form but a wrong value. Nothing happened.
+    InvalidParameterValue,
+    /// The payload is not JSON. Nothing happened.
+    InvalidRequestContent,
+    /// The archive cannot be read. Nothing happened.
+    InvalidZipFile,
+    /// The account has reached a limit, or a document is too large. Nothing happened.
+    LimitExceeded,
+    /// A policy is not valid. Nothing happened.
+    MalformedPolicy,
+    /// The named resource does not exist. Nothing happened.
+    NotFound,
+    /// AWS's model has the operation, but Hearth does not. Nothing happened.
+    NotImplemented,
+    /// A resource policy is over its limit. Nothing happened.
+    PolicyTooLong,
+    /// A revision id or digest does not match. Nothing happened.
+    PreconditionFailed,
+    /// The request or payload is over its limit. Nothing happened.
+    RequestTooLarge,
+    /// The resource exists already, or is being changed. Nothing happened.
+    ResourceConflict,
+    /// Another operation on the resource has to finish first. Nothing happened.
+    ResourceInUse,
+    /// The function cannot be invoked in its present state. Nothing happened.
+    ResourceNotReady,
+    /// A limit was reached; `Error::reason` says which. Nothing happened.
+    Throttled,
+    /// No node could take the work, or a quorum is missing. A write may have happened.
+    Unavailable,
+}
+
+/// An error that Hearth returns.
+#[expect(
+    clippy::error_impl_error,
+    reason = "it is the error of the edges; modules have errors of their own names"
+)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[error("{message}")]
+pub struct Error {
+    /// The code.
+    pub code: ErrorCode,
+    /// The text for the user; AWS's own text if there is one.
+    pub message: String,
+    /// The machine-readable reason of a throttle
+    /// (`ReservedFunctionConcurrentInvocationLimitExceeded`), or [`NOT_DONE`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reason: Option<String>,
+}
+
+impl Error {
+    /// Makes an error without a reason.
+    pub fn new(code: ErrorCode, message: impl Into<String>) -> Self {
+        Self {
+            code,
+            message: message.into(),
+            reason: None,
+        }
+    }
+    /// Whether the error promises that nothing happened, and another attempt may succeed.
+    pub fn is_not_done(&self) -> bool {
+        self.code == ErrorCode::Unavailable && self.reason.as_deref() == Some(NOT_DONE)
+    }
+    /// Returns the same error with a reason.
+    #[must_use]
+    pub fn with_reason(mut self, reason: impl Into<String>) -> Self {
+        self.reason = Some(reason.into());
+        self
+    }
+}
+
+/// Reason of an [`ErrorCode::Unavailable`] that promises that nothing happened. The client may send
+/// the same request to another node.
+pub const NOT_DONE: &str = "NotDone";
+
+/// The end of the message when a controller of an earlier release cannot read an operation.
+/// Gateways look for this text.
+pub const UPGRADE_FIRST: &str = "finish the upgrade first";
+
+/// A result with this error.
+pub type Result<T, E = Error> = std::result::Result<T, E>;

@@ -1,0 +1,141 @@
+//! Encryption with a key that some nodes share: AES-256-GCM, with the purpose authenticated. The
+//! sealed text may be stored on any disk.
+
+use std::fmt;
+
+use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use hmac::{Hmac, KeyInit as _, Mac as _};
+use sha2::Sha256;
+
+use crate::random::SharedRandom;
+
+/// The bytes of a key's id. Each sealed text begins with the id of its key.
+const KEY_ID_BYTES: usize = 8;
+
+struct Key {
+    id: [u8; KEY_ID_BYTES],
+    key: LessSafeKey,
+}
+
+/// A list of keys. The first key seals, and every key opens.
+pub struct Vault(Vec<Key>);
+
+impl fmt::Debug for Vault {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Vault").finish_non_exhaustive()
+    }
+}
+
+pub(super) fn derived(secret: &str, cluster_id: &str, what: &str) -> [u8; 32] {
+    let mut mac =
+        Hmac::<Sha256>::new_from_slice(secret.as_bytes()).expect("HMAC takes keys of any length");
+    mac.update(format!("hearth iam {what}\n{cluster_id}").as_bytes());
+    mac.finalize().into_bytes().into()
+}
+
+/// Returns the key that seals sessions if the configuration gives no other. It is derived from the
+/// gateways' secret. So a controller, which needs the session key, need not have the gateways'
+/// secret.
+pub fn session_key(secret: &str) -> String {
+    hex::encode(derived(secret, "", "session key"))
+}
+
+impl Vault {
+    /// Makes a vault from at least one secret. All nodes that seal and open for each other have the
+    /// same secrets.
+    pub fn new<'s>(secrets: impl IntoIterator<Item = &'s str>, cluster_id: &str) -> Self {
+        let key = |secret: &str| {
+            let mut id = [0; KEY_ID_BYTES];
+            id.copy_from_slice(&derived(secret, cluster_id, "id")[..KEY_ID_BYTES]);
+            let key = UnboundKey::new(&AES_256_GCM, &derived(secret, cluster_id, "key"))
+                .expect("the key has the length of the algorithm's");
+            Key {
+                id,
+                key: LessSafeKey::new(key),
+            }
+        };
+        Self(secrets.into_iter().map(key).collect())
+    }
+
+    /// Adds the keys of `other`, so that this vault also opens the texts that `other` sealed.
+    #[must_use]
+    pub fn opening_also(mut self, other: Self) -> Self {
+        self.0.extend(other.0);
+        self
+    }
+
+    /// Seals a text. Only `open` with the same `purpose` returns it. Returns `None` if the vault
+    /// has no key.
+    pub fn seal(&self, purpose: &str, plain: &[u8], random: &SharedRandom) -> Option<String> {
+        let mut nonce = [0; NONCE_LEN];
+        random.fill(&mut nonce);
+        self.0.first()?.seal(purpose, plain, nonce)
+    }
+
+    /// Opens a text that one of the keys sealed for this purpose.
+    pub fn open(&self, purpose: &str, sealed: &str) -> Option<Vec<u8>> {
+        let whole = URL_SAFE_NO_PAD.decode(sealed).ok()?;
+        let (id, rest) = whole.split_at_checked(KEY_ID_BYTES)?;
+        let (nonce, sealed) = rest.split_at_checked(NONCE_LEN)?;
+        let Key { key, .. } = self.0.iter().find(|key| key.id == id)?;
+        let nonce = Nonce::try_assume_unique_for_key(nonce).ok()?;
+        let mut opened = sealed.to_vec();
+        let plain = key
+            .open_in_place(nonce, Aad::from(purpose.as_bytes()), &mut opened)
+            .ok()?;
+        Some(plain.to_vec())
+    }
+}
+
+impl Key {
+    fn seal(&self, purpose: &str, plain: &[u8], nonce: [u8; NONCE_LEN]) -> Option<String> {
+        let mut sealed = plain.to_vec();
+        let aad = Aad::from(purpose.as_bytes());
+        let once = Nonce::assume_unique_for_key(nonce);
+        self.key
+            .seal_in_place_append_tag(once, aad, &mut sealed)
+            .ok()?;
+        let whole = [self.id.as_slice(), &nonce, &sealed].concat();
+        Some(URL_SAFE_NO_PAD.encode(whole))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::random::SystemRandom;
+
+    /// The command is in docs/operate/backup.md: `printf 'hearth iam session key\n' | openssl dgst -sha256
+    /// -hmac hush -r`.
+    #[test]
+    fn the_session_key_is_the_one_that_operators_compute() {
+        let wanted = "a5faa1515d2370156bc8ea94a785f8e6764debc7baed92bad32fe953b1c347c7";
+        assert_eq!(session_key("hush"), wanted);
+    }
+
+    #[test]
+    fn sealed_data_opens_only_with_its_key_and_purpose() {
+        let random = SystemRandom::shared();
+        let vault = Vault::new(["one"], "c");
+        let sealed = vault.seal("p", b"secret", &random).unwrap();
+        assert_ne!(sealed, vault.seal("p", b"secret", &random).unwrap());
+        assert_eq!(vault.open("p", &sealed).unwrap(), b"secret");
+        let rotated = Vault::new(["two", "one"], "c");
+        assert_eq!(rotated.open("p", &sealed).unwrap(), b"secret");
+        for (vault, purpose) in [
+            (&vault, "q"),
+            (&Vault::new(["two"], "c"), "p"),
+            (&Vault::new(["one"], "other"), "p"),
+        ] {
+            assert_eq!(vault.open(purpose, &sealed), None);
+        }
+        let mut changed = URL_SAFE_NO_PAD.decode(&sealed).unwrap();
+        *changed.last_mut().unwrap() ^= 1;
+        assert_eq!(vault.open("p", &URL_SAFE_NO_PAD.encode(changed)), None);
+        for text in ["", "a", "%%", &sealed[..20]] {
+            assert_eq!(vault.open("p", text), None, "{text}");
+        }
+    }
+}
