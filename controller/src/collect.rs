@@ -1,4 +1,4 @@
-//! The collection of blobs that nothing names: its times, and the check that this cluster owns the
+//! Garbage collection of unreferenced blobs: its schedule, and the check that this cluster owns the
 //! blobs. `blobs::gc` chooses the blobs.
 
 use std::collections::BTreeSet;
@@ -16,7 +16,7 @@ use crate::metrics::ControllerMetrics;
 use crate::raft::Consensus;
 use crate::state::command::Command;
 
-/// A collection of one store.
+/// The garbage collector for one store.
 #[derive(Debug)]
 pub(crate) struct Collector {
     pub(crate) consensus: Consensus<ReplicatedState>,
@@ -28,7 +28,7 @@ pub(crate) struct Collector {
     /// The same store, if all controllers share it. The leader alone collects it, and only if the
     /// cluster owns it.
     pub(crate) shared: Option<ObjectBlobs>,
-    /// The running backup. It needs the blobs that were named when it began.
+    /// The running backup. It needs the blobs that were referenced when it started.
     pub(crate) backups: Running,
     pub(crate) grace: Duration,
     pub(crate) every: Duration,
@@ -90,11 +90,11 @@ impl Collector {
         let now = UNIX_EPOCH + Duration::from_millis(self.clock.unix_ms());
         let referenced = async || {
             // Without the barrier, a blob could be deleted although a function that is new to this
-            // node names it.
+            // node references it.
             let read = self.consensus.read_index().await;
             read.map_err(|error| failed(error.into()))?;
             let digests = self.consensus.read(|m| m.state().digests());
-            // The check comes after the read: a backup that begins later has read a state at least
+            // The check comes after the read: a backup that starts later has read a state at least
             // as new.
             if self.backups.holds_blobs(self.clock.monotonic_ms()) {
                 return Err(failed("a backup is being taken".into()));

@@ -1,4 +1,4 @@
-//! The documents of functions for readers of the catalog. A document is made once for a change, if
+//! The documents of functions for readers of the catalog. A document is built once per change, if
 //! the readers read it at about the same time.
 
 use std::collections::VecDeque;
@@ -11,11 +11,11 @@ use sha2::{Digest as _, Sha256};
 
 use crate::api::environments::Environments;
 
-/// Documents that are kept. They are the newest ones, as readers that are not behind read a change
+/// Maximum cached documents. They are the newest ones, as readers that are not behind read a change
 /// within milliseconds.
 const KEPT_MAX: usize = 32;
-/// Metadata in the kept documents, bytes. With the forms made from it, about three times as much
-/// memory is held.
+/// Maximum metadata in the cached documents, bytes. With the derived encodings, about three times
+/// as much memory is held.
 const KEPT_BYTES: usize = 16 * 1024 * 1024;
 
 /// A function after a change.
@@ -61,13 +61,13 @@ impl Document {
     }
 }
 
-/// The documents that were read last.
+/// A cache of the most recently read documents.
 #[derive(Debug, Default)]
 pub(crate) struct Documents(Mutex<VecDeque<(usize, Arc<Document>)>>);
 
 impl Documents {
-    /// Returns the document of a function in its present state. A kept document of the same state
-    /// is used again.
+    /// Returns the document of a function in its current state. A cached document of the same state
+    /// is reused.
     pub(crate) fn of(&self, function: &Function) -> Arc<Document> {
         let mut kept = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let known = kept.iter().rev().find(|(_, d)| d.function == *function);

@@ -1,6 +1,5 @@
-//! The drain of a controller. A controller that the operator wants to drain does not lead: it hands
-//! over leadership as soon as it has it. It votes and keeps its copy of everything, so a drain
-//! costs no safety.
+//! Draining a controller. A draining controller does not lead: it transfers leadership as soon as
+//! it gets it. It still votes and keeps its copy of all data, so draining does not reduce safety.
 
 use std::time::Duration;
 
@@ -11,8 +10,8 @@ use crate::machine::ReplicatedState;
 use crate::raft::Consensus;
 use crate::state::command::Role;
 
-/// Interval of the checks for leadership to hand over. It is also the pause after a failed
-/// hand-over.
+/// Interval between checks for leadership to transfer. It is also the pause after a failed
+/// transfer.
 const EVERY: Duration = Duration::from_millis(500);
 
 /// Runs until `stop`.
@@ -32,7 +31,7 @@ pub(crate) async fn run(consensus: Consensus<ReplicatedState>, stop: Cancellatio
             })
         };
         let is_wanted = consensus.read(|m| m.state().nodes.is_drain_wanted(Role::Controller, own));
-        // If all controllers are to drain, one must lead all the same.
+        // If all controllers are draining, one must lead anyway.
         if is_wanted && consensus.leadership().is_leader && nodes_are_left() {
             tracing::info!("the leadership is handed over: the operator drains this controller");
             consensus.hand_over().await;

@@ -1,6 +1,6 @@
 //! The promotion of learners: the leader makes them voters. A controller is a learner only because
 //! `hearth controllers add` added it, so the membership itself says what is left to do. If a
-//! command or a leader ends in the middle, no person has to finish the work (docs/internals/adr/0028).
+//! command or a leader stops midway, no operator has to finish the work (docs/internals/adr/0028).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -13,7 +13,8 @@ use crate::machine::ReplicatedState;
 use crate::mirror::Copies;
 use crate::raft::{Consensus, Progress};
 
-/// Voters at most. More voters make every commit slower and bring no more safety than five.
+/// Maximum number of voters. More voters make every commit slower and bring no more safety than
+/// five.
 pub(crate) const VOTERS_MAX: usize = 5;
 /// Interval at which learners are checked.
 const EVERY: Duration = Duration::from_millis(250);
@@ -25,11 +26,11 @@ const EVERY_MAX: Duration = Duration::from_secs(5);
 pub(crate) enum Obstacle {
     /// There are [`VOTERS_MAX`] voters.
     Full,
-    /// The learner does not answer the leader.
+    /// The learner does not respond to the leader.
     Silent,
-    /// The learner lacks so many entries of the log.
+    /// The learner is missing this many log entries.
     Log(u64),
-    /// The learner lacks so many archives of functions' code and layers.
+    /// The learner is missing this many archives of function code and layers.
     Code(usize),
 }
 
@@ -44,8 +45,8 @@ impl fmt::Display for Obstacle {
     }
 }
 
-/// Returns the obstacle that is known before the learner is asked for code. The learner finds in
-/// the log which code there is.
+/// Returns the blocker that is known before the learner is queried for code. The learner finds out
+/// from the log which code exists.
 fn before_code(voters: usize, log: Progress) -> Option<Obstacle> {
     if voters >= VOTERS_MAX {
         return Some(Obstacle::Full);
@@ -57,8 +58,8 @@ fn before_code(voters: usize, log: Progress) -> Option<Obstacle> {
     }
 }
 
-/// Returns the pause before the next check of learners. The pause grows with each check `in_vain`:
-/// a check that asked a learner for code it lacks, or that failed to make it a voter.
+/// Returns the pause before the next check of learners. The pause grows with each unsuccessful
+/// check (`in_vain`): one that queried a learner for code it lacks, or that failed to promote it.
 fn next_pause(pause: Duration, in_vain: bool) -> Duration {
     if in_vain {
         pause.saturating_mul(2).min(EVERY_MAX)
@@ -70,7 +71,7 @@ fn next_pause(pause: Duration, in_vain: bool) -> Duration {
 /// Blobs that a learner was seen to have.
 type Seen = BTreeSet<Digest>;
 
-/// The task that promotes learners. Clones do the same.
+/// The task that promotes learners. Clones are equivalent.
 #[derive(Clone, Debug)]
 pub(crate) struct Joining {
     pub(crate) consensus: Consensus<ReplicatedState>,
@@ -95,8 +96,8 @@ impl Joining {
         }
     }
 
-    /// Makes voters of learners. Returns whether the check was in vain, as [`next_pause`] defines
-    /// it.
+    /// Promotes learners to voters. Returns whether the check was unsuccessful, as [`next_pause`]
+    /// defines it.
     async fn promote_learners(&self, seen: &mut BTreeMap<u64, Seen>) -> bool {
         let members = self.consensus.members();
         seen.retain(|id, _| members.learners.contains_key(id));
@@ -121,7 +122,7 @@ impl Joining {
         in_vain
     }
 
-    /// Returns the obstacle that keeps a learner from voting, as the leader knows it.
+    /// Returns the blocker that keeps a learner from voting, as the leader knows it.
     pub(crate) async fn obstacle(&self, id: u64, addr: &str, seen: &mut Seen) -> Option<Obstacle> {
         let voters = self.consensus.members().voters.len();
         let early = before_code(voters, self.consensus.progress(id));

@@ -1,5 +1,5 @@
 //! The controller: the replicated control plane of a cluster. Raft replicates functions, limits,
-//! grants and workers. Workers are in session with the leader. Gateways and workers follow the
+//! grants and workers. Workers hold a session with the leader. Gateways and workers follow the
 //! catalog.
 //!
 //! | module | contents |
@@ -15,10 +15,10 @@
 //! | `leader` | the leader's soft state: sessions, permits, capacity |
 //! | `joining` | the promotion of added controllers to voters |
 //! | `rules` | pure decisions outside the state: the times of elections |
-//! | `reconcile` | from wanted to observed: pure plan, execution |
+//! | `reconcile` | desired versus observed state: pure plan, execution |
 //! | `api` | gRPC services |
 //!
-//! No invocation passes here: with all controllers stopped, invocations go on.
+//! Invocations do not pass through controllers: with all controllers stopped, invocations continue.
 
 mod api;
 pub mod backup;

@@ -1,4 +1,4 @@
-//! The replicated state in the form for consensus: JSON in the log entries, replies and snapshots.
+//! The replicated state as seen by consensus: JSON in the log entries, replies and snapshots.
 //! `apply` also publishes the stream of catalog changes on every controller. The effects of
 //! commands are in `state`.
 
@@ -22,15 +22,15 @@ use crate::state::nodes::Worker;
 use crate::state::reply::{Effect, Reply};
 use crate::state::snapshot::Snapshot;
 
-/// Changes that a reader of the catalog may be behind before it gets a new full snapshot: a few
-/// seconds of the busiest deploy. Changes of functions have the names alone, as a function may take
+/// Number of changes that a catalog reader may lag before it gets a new full snapshot: a few
+/// seconds of the busiest deploy. Changes of functions carry only the names, as a function may take
 /// megabytes.
 const CHANGES_KEPT: usize = 4_096;
 
 /// A change of the catalog, in log order.
 #[derive(Clone, Debug)]
 pub(crate) enum Change {
-    /// A function was made, changed or deleted. Its state is read when the change is sent:
+    /// A function was created, changed or deleted. Its state is read when the change is sent:
     /// [`ReplicatedState::document`].
     Function {
         index: u64,
@@ -38,7 +38,7 @@ pub(crate) enum Change {
         name: FunctionName,
         is_deleted: bool,
     },
-    /// A document of a watched kind was made, changed or deleted. Its content is read when the
+    /// A document of a watched kind was created, changed or deleted. Its content is read when the
     /// change is sent.
     Document {
         index: u64,
@@ -53,7 +53,7 @@ pub(crate) enum Change {
         /// Whether the operator wants the worker to drain.
         drain: bool,
     },
-    /// The operator began or ended the drain of a gateway or a controller.
+    /// The operator started or cancelled the drain of a gateway or a controller.
     Drain { index: u64 },
     /// A snapshot replaced the whole state.
     Restored,
@@ -128,20 +128,20 @@ impl ReplicatedState {
         watched.extend(kinds.iter().cloned());
     }
 
-    /// Returns the feed from now on. If it is taken in one read with a full snapshot, no change is
-    /// lost between the two. No change older than the snapshot follows it.
+    /// Returns the feed from now on. If it is obtained in one read with a full snapshot, no change
+    /// is lost between the two. No change older than the snapshot follows it.
     pub(crate) fn subscribe(&self) -> (u64, broadcast::Receiver<Change>) {
         // The snapshot has the changes that are applied and not yet published.
         self.after_apply();
         (self.applied, self.changes.subscribe())
     }
 
-    /// Becomes `Some(reason)` when the state has missed a command: the process must end.
+    /// Becomes `Some(reason)` when the state has missed a command: the process must exit.
     pub(crate) fn watch_broken(&self) -> watch::Receiver<Option<String>> {
         self.broken.subscribe()
     }
 
-    /// Makes the state that of a new cluster, which begins at `index`, after `term`; see
+    /// Turns the state into that of a new cluster, which starts at `index`, after `term`; see
     /// [`State::detach`].
     pub(crate) fn detach(&mut self, index: u64, term: u64) {
         self.state.detach(index, term);
@@ -158,7 +158,7 @@ impl ReplicatedState {
         let Effect::Document(_, key) = effect else {
             return true;
         };
-        // The credentials of functions follow from their roles.
+        // The credentials of functions are derived from their roles.
         let watched = self.watched.lock().unwrap_or_else(PoisonError::into_inner);
         key.kind == IamEntity::KIND || watched.contains(&key.kind)
     }
@@ -277,14 +277,14 @@ struct StoredMachine {
     snapshot: Snapshot,
 }
 
-/// Returns a command in the form for the log.
+/// Encodes a command for the log.
 pub(crate) fn encode(command: &Command) -> Bytes {
     serde_json::to_vec(command)
         .expect("commands have string keys and no failing serializers")
         .into()
 }
 
-/// Returns the answer to a command.
+/// Decodes the reply to a command.
 pub(crate) fn decode(reply: &[u8]) -> Result<Reply, serde_json::Error> {
     serde_json::from_slice(reply)
 }
@@ -306,7 +306,7 @@ mod tests {
         machine
     }
 
-    /// Every command of level 1 as a log stores it, one a line, and the snapshot of the resulting
+    /// Every command of level 1 as a log stores it, one per line, and the snapshot of the resulting
     /// state. Existing installations have such data on disk, so these files are never rewritten.
     #[test]
     fn logs_and_snapshots_of_level_1_stay_readable() {
@@ -359,7 +359,7 @@ mod tests {
         assert_eq!(machine.state(), &before);
     }
 
-    /// The node would drop the parts that it does not know, and answer otherwise than the others
+    /// The node would drop the parts that it does not know, and respond differently from the others
     /// from then on.
     #[test]
     fn a_state_of_a_later_level_is_refused_and_the_state_kept() {

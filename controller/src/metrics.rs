@@ -6,7 +6,7 @@ use prometheus_client::metrics::gauge::Gauge;
 
 use crate::messages::gauges::MessageGauges;
 
-/// The metrics, registered once a node.
+/// The metrics, registered once per node.
 #[derive(Debug)]
 pub(crate) struct ControllerMetrics {
     pub(crate) term: Gauge,

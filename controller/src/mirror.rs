@@ -1,6 +1,6 @@
-//! The copies of blobs on every controller: each comes to hold every blob that functions name. A
-//! controller that joined has none, and one that was away lacks some. Without this, the removal of
-//! the controllers that took a blob would lose it. `blobs` fetches the blobs.
+//! Mirrors blobs, so that every controller eventually holds every blob that functions reference. A
+//! controller that just joined has none, and one that was offline lacks some. Without this,
+//! removing the controllers that stored a blob would lose it. `blobs` fetches the blobs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -17,17 +17,17 @@ use crate::blobs::{BlobStore, Digest, LocalBlobs};
 use crate::machine::ReplicatedState;
 use crate::raft::Consensus;
 
-/// Interval at which the named blobs are compared with the copies here.
+/// Interval at which the referenced blobs are compared with the local copies.
 const EVERY: Duration = Duration::from_secs(1);
-/// Rounds for which a blob is left out after the disk had no room for it. Each attempt sends the
-/// whole blob, only to be refused.
+/// Rounds for which a blob is skipped after the disk had no space for it. Each attempt sends the
+/// whole blob, only to be rejected.
 const FULL_ROUNDS: u32 = 60;
-/// Rounds after which all copies are checked again. A copy that became unreadable is put aside.
+/// Rounds after which all copies are checked again. A copy that became unreadable is quarantined.
 const HERE_ROUNDS: u32 = 600;
 /// Time that a change of members waits for copies.
 const COPIES_TIMEOUT: Duration = Duration::from_secs(50);
-/// Questions for copies that one controller has at a time. The number is large enough to hide the
-/// network's delay.
+/// Maximum concurrent blob queries per controller. The number is large enough to hide the network
+/// latency.
 const ASKED_AT_ONCE: usize = 32;
 
 /// Fetches missing blobs, one after the other, until `stop`. `store` keeps a copy here of each blob
@@ -52,14 +52,14 @@ pub(crate) async fn run(
     }
 }
 
-/// The known state of the blobs that functions name.
+/// The known state of the blobs that functions reference.
 #[derive(Debug, Default)]
 struct Known {
-    /// Blobs with a copy here at the last check.
+    /// Blobs with a local copy at the last check.
     here: BTreeSet<Digest>,
     /// Rounds since the last check of all copies.
     rounds: u32,
-    /// Blobs that had no room here, with the rounds until the next attempt.
+    /// Blobs that did not fit on this disk, with the rounds until the next attempt.
     full: BTreeMap<Digest, u32>,
 }
 
@@ -99,14 +99,14 @@ impl Known {
     }
 }
 
-/// Returns the digests of the blobs that functions name, as far as this node knows.
+/// Returns the digests of the blobs that functions reference, as far as this node knows.
 pub(crate) fn named(consensus: &Consensus<ReplicatedState>) -> BTreeSet<Digest> {
     let digests = consensus.read(|m| m.state().digests());
     let digests = digests.into_iter();
     digests.map(|d| Digest::from_bytes(d.0)).collect()
 }
 
-/// The questions for copies at controllers, for a change of members.
+/// Queries controllers for their blob copies before a membership change.
 #[derive(Clone, Debug)]
 pub(crate) struct Copies {
     pub(crate) cluster_id: String,
@@ -116,7 +116,7 @@ pub(crate) struct Copies {
 
 impl Copies {
     /// Whether, within [`COPIES_TIMEOUT`], a majority of the controllers at these addresses has
-    /// every blob that functions name.
+    /// every blob that functions reference.
     pub(crate) async fn are_at_majority_of(&self, addrs: &[String]) -> bool {
         let all = async {
             let mut safe = BTreeSet::new();
@@ -127,8 +127,8 @@ impl Copies {
         tokio::time::timeout(COPIES_TIMEOUT, all).await.is_ok()
     }
 
-    /// Counts the blobs that functions name and that no majority of the controllers at these
-    /// addresses has. Blobs in `safe` are not asked for. Blobs that are found are added to it.
+    /// Counts the blobs that functions reference and that no majority of the controllers at these
+    /// addresses has. Blobs in `safe` are not queried. Blobs that are found are added to it.
     pub(crate) async fn missing_at(&self, addrs: &[String], safe: &mut BTreeSet<Digest>) -> usize {
         let mut open = named(&self.consensus);
         open.retain(|digest| !safe.contains(digest));
@@ -156,13 +156,13 @@ impl Copies {
     }
 }
 
-/// A question to a controller: the blob, and whether it is there. `None`: the controller did not
-/// answer.
+/// A query to a controller. It yields the blob and whether it is there. `None`: the controller did
+/// not respond.
 type Asked = BoxFuture<'static, (Digest, Option<bool>)>;
 
 /// Returns the blobs of `digests` that a majority of the controllers at `addrs` has. A controller
-/// that leaves one question unanswered is not asked again. A dead machine drops packets, and each
-/// question to it lasts until its deadline.
+/// that fails to respond once is not queried again. A dead machine drops packets, and each query to
+/// it lasts until its deadline.
 async fn at_majority(
     digests: &BTreeSet<Digest>,
     addrs: &[String],
@@ -186,11 +186,11 @@ async fn at_majority(
 /// The outcome of the fetch of a missing blob.
 #[derive(Debug, PartialEq, Eq)]
 enum Fetched {
-    /// There is a copy here.
+    /// There is a local copy.
     Here,
     /// No controller has the blob yet.
     Nowhere,
-    /// Other controllers have the blob, but it could not be kept here.
+    /// Other controllers have the blob, but it could not be stored locally.
     NoRoom,
 }
 
@@ -267,7 +267,7 @@ mod tests {
         assert_eq!(fetch(&other, &local, digest).await, Fetched::Here);
     }
 
-    /// The copy is lost in the same way as one that was put aside.
+    /// The copy is lost in the same way as one that was quarantined.
     #[tokio::test]
     async fn a_copy_that_is_lost_is_missed_after_a_while() {
         let dir = tempfile::tempdir().unwrap();

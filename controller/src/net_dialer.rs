@@ -1,4 +1,4 @@
-//! Channels between controllers over the node's network seam, for Raft and blobs.
+//! Channels between controllers over the node's network abstraction, for Raft and blobs.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use tower::service_fn;
 
 use crate::raft::Dialer;
 
-/// Timeout of a connection attempt. Raft repeats failed calls, so an attempt that hangs only costs
+/// Timeout of a connection attempt. Raft retries failed calls, so an attempt that hangs only costs
 /// time.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Interval of pings. A partition leaves connections open, and only pings detect it.

@@ -47,7 +47,7 @@ pub struct Options {
     /// Limits of each account.
     pub accounts: AccountOptions,
     pub blobs: BlobOptions,
-    /// Times of workers.
+    /// Worker timeouts.
     pub workers: WorkerOptions,
     pub raft: RaftOptions,
     pub iam: IamOptions,
@@ -79,7 +79,7 @@ pub struct AccountOptions {
     pub code_storage: HumanSize,
 }
 
-/// The place of code blobs.
+/// Where code blobs are stored.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum BlobStoreKind {
@@ -96,9 +96,9 @@ pub enum BlobStoreKind {
 pub struct BlobOptions {
     /// `local` or `s3`. Default `local`.
     pub store: BlobStoreKind,
-    /// Time for which a blob that nothing names is kept, more than a deployment takes. Default 1h.
+    /// How long an unreferenced blob is retained; longer than a deployment takes. Default 1h.
     pub grace: HumanDuration,
-    /// Interval of the search for blobs that nothing names. Default 10m.
+    /// Interval between searches for unreferenced blobs. Default 10m.
     pub collect_every: HumanDuration,
     /// The S3-compatible store, when it is used.
     pub s3: S3,
@@ -124,12 +124,13 @@ pub struct S3 {
     pub allow_http: bool,
 }
 
-/// Times of workers.
+/// Worker timeouts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct WorkerOptions {
-    /// Time for which a cut-off worker serves reserved concurrency (TTL_w). More survives longer
-    /// outages of the controllers, less reuses a lost host's share sooner. Default 30s.
+    /// How long a partitioned worker continues to serve reserved concurrency (TTL_w). A higher
+    /// value survives longer controller outages; a lower one reuses a lost host's share sooner.
+    /// Default 30s.
     pub lease: HumanDuration,
     /// Added to the wait before a silent worker's share is reused. Default 2s.
     pub margin: HumanDuration,
@@ -143,7 +144,7 @@ pub struct WorkerOptions {
 pub struct IamOptions {
     /// Key of session tokens, the same at all gateways and controllers. Empty: no credentials.
     pub session_key: Secret,
-    /// Address of a gateway for services that trust functions' identity tokens; the same at all
+    /// URL of a gateway for services that trust functions' identity tokens; the same at all
     /// gateways and controllers. Default empty: functions get no identity tokens.
     pub issuer: String,
     /// Audiences of identity tokens. Default sts.amazonaws.com.
@@ -180,11 +181,11 @@ pub struct EnvironmentOptions {
     pub key: Secret,
     /// Earlier keys, which still decrypt what they encrypted.
     pub old_keys: Vec<Secret>,
-    /// Key service for keys that begin with `kms:`. The executable asks it before the start.
+    /// Key service for keys that begin with `kms:`. The executable calls it before startup.
     pub kms: KmsOptions,
 }
 
-/// A key service: AWS's KMS, or a server that speaks as it does.
+/// A key service: AWS's KMS, or a compatible server.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct KmsOptions {
@@ -196,7 +197,7 @@ pub struct KmsOptions {
     pub access_key_id: String,
     /// Secret of that key.
     pub secret_access_key: Secret,
-    /// Longest time for one attempt of a call, of which there are up to three. Default 5s.
+    /// Timeout of one attempt of a call, of which there are up to three. Default 5s.
     pub timeout: HumanDuration,
 }
 
@@ -212,20 +213,21 @@ impl Default for KmsOptions {
     }
 }
 
-/// The message log, which has event invocations.
+/// The message log, which holds event invocations.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct MessageOptions {
     /// Raft groups, fixed when the cluster is formed, the same everywhere. Default 4 groups.
     pub groups: u32,
-    /// Bytes of messages and payloads kept at once, in memory and in snapshots; more messages are
-    /// refused. One account alone gets three quarters. Default 256MiB, at most 512MiB.
+    /// Bytes of messages and payloads stored at once, in memory and in snapshots; more messages are
+    /// rejected. One account alone gets three quarters. Default 256MiB, at most 512MiB.
     pub bytes: HumanSize,
-    /// Waiting and leased messages of one target; more are refused. Default 100000 messages.
+    /// Waiting and leased messages of one target; more are rejected. Default 100000 messages.
     pub per_target: u32,
-    /// Time for which successes can be looked up. Default 10m; less when room is short.
+    /// Time for which successes can be looked up. Default 10m; less when space is short.
     pub keep_done: HumanDuration,
-    /// Time for which failures can be looked up and redriven. Default 24h; less when room is short.
+    /// Time for which failures can be looked up and redriven. Default 24h; less when space is
+    /// short.
     pub keep_failed: HumanDuration,
 }
 
@@ -251,7 +253,7 @@ impl MessageOptions {
         }
     }
 
-    /// The times for which settled messages stay.
+    /// The retention times of settled messages.
     pub(crate) fn keep(&self) -> Keep {
         Keep {
             done_ms: self.keep_done.as_millis(),
@@ -324,7 +326,7 @@ impl Default for WorkerOptions {
 pub struct OptionsError {
     /// Name of the setting.
     pub key: &'static str,
-    /// The problem of the setting, and a valid value.
+    /// What is wrong with the setting, and a valid value.
     pub problem: String,
 }
 
@@ -386,7 +388,7 @@ impl Options {
         if !(1 << 20..=2 << 30).contains(&self.raft.state_bytes.0) {
             return wrong("raft.state_bytes", "must be 1MiB to 2GiB");
         }
-        // A snapshot of 1 GiB is refused.
+        // A snapshot of 1 GiB is rejected.
         if !(1 << 20..=512 << 20).contains(&self.messages.bytes.0) {
             return wrong("messages.bytes", "must be 1MiB to 512MiB");
         }

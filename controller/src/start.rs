@@ -1,5 +1,5 @@
-//! The start of a controller from its parts, and its end in order. The parts have their own
-//! modules; the services are in `services`.
+//! Starts a controller from its components, and shuts it down gracefully. The components have their
+//! own modules; the services are in `services`.
 
 mod messages;
 mod services;
@@ -40,7 +40,7 @@ use crate::state::State;
 use crate::state::accounts::AccountLimits;
 use crate::watch::Freshness;
 
-/// Longest time of a shutdown: running calls, streams that end, the log's last flush.
+/// Timeout of a shutdown. It covers running calls, closing streams and the log's last flush.
 const SHUTDOWN_LIMIT: Duration = Duration::from_secs(10);
 /// Time in which a follower must become leader when this controller is shutting down. An election
 /// takes about as long.
@@ -48,7 +48,7 @@ const TRANSFER_LIMIT: Duration = Duration::from_secs(2);
 /// Time that a write waits here for a leader, about that of an election. Then its caller asks
 /// another controller.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(1);
-/// Pause between two tries to form the cluster, while the other controllers are not there yet.
+/// Pause between attempts to form the cluster, while the other controllers are not up yet.
 const FORM_PAUSE: Duration = Duration::from_millis(500);
 
 /// The reason why a controller did not start.
@@ -92,7 +92,7 @@ pub enum StartError {
     Consensus(#[source] raft::StartError),
 }
 
-/// A running controller. Dropping it does not end it; [`Controller::shutdown`] does.
+/// A running controller. Dropping it does not stop it; [`Controller::shutdown`] does.
 #[derive(Debug)]
 pub struct Controller {
     /// Address at which gRPC is served.
@@ -124,8 +124,8 @@ impl Controller {
         self.consensus.read(machine)
     }
 
-    /// Returns when the process must end at once, without flushing or answering anything. The
-    /// result is the reason.
+    /// Returns when the process must exit immediately, without flushing or responding. The result
+    /// is the reason.
     pub async fn fatal(&self) -> String {
         let broken = self.consensus.read(ReplicatedState::watch_broken);
         tokio::select! {
@@ -135,13 +135,13 @@ impl Controller {
         }
     }
 
-    /// Returns, if ever, the reason why this controller cannot go on. It must then be shut down and
-    /// started again. The reasons of [`Controller::fatal`] are reported here too, and later.
+    /// Returns, if ever, the reason why this controller cannot continue. It must then be shut down
+    /// and started again. The reasons of [`Controller::fatal`] are reported here too, and later.
     pub async fn failed(&self) -> String {
         self.shutdown.failed().await
     }
 
-    /// Hands leadership over, takes no more calls, and flushes.
+    /// Transfers leadership, stops accepting calls, and flushes.
     pub async fn shutdown(self) -> Result<(), ShutdownTimeout> {
         self.hand_over().await;
         let groups = self.messages.groups.iter();
@@ -149,8 +149,8 @@ impl Controller {
         self.shutdown_with_all().await
     }
 
-    /// Does the same as [`Controller::shutdown`], but does not hand leadership over. When all
-    /// controllers end, a leader would wait for successors that have ended.
+    /// Does the same as [`Controller::shutdown`], but does not transfer leadership. When all
+    /// controllers stop, a leader would wait for successors that have stopped.
     pub async fn shutdown_with_all(self) -> Result<(), ShutdownTimeout> {
         self.shutdown.start();
         let ended = self.shutdown.wait_with_deadline(SHUTDOWN_LIMIT).await;
@@ -160,7 +160,7 @@ impl Controller {
         ended
     }
 
-    /// Hands leadership to the voter that has most of the log. A voter that has just come back
+    /// Transfers leadership to the voter that has most of the log. A voter that has just come back
     /// would have to catch up first.
     async fn hand_over(&self) {
         if !self.is_leader() || self.consensus.members().voters.len() < 2 {
@@ -177,7 +177,7 @@ impl Controller {
 async fn reason_of(mut fatal: watch::Receiver<Option<String>>) -> String {
     match fatal.wait_for(Option::is_some).await {
         Ok(reason) => reason.clone().unwrap_or_default(),
-        // The end was in order, so no fatal error follows.
+        // The shutdown was graceful, so no fatal error follows.
         Err(_) => std::future::pending().await,
     }
 }
@@ -234,7 +234,7 @@ pub async fn start_on(
     );
     let tls = Tls::open(&options.tls, Some(&options.data_dir), me, &seams.clock);
     let tls = tls.map_err(StartError::Tls)?;
-    // All ports but the admin port are for nodes alone.
+    // All ports but the admin port are for nodes only.
     let plain = seams.net.clone();
     seams.net = tls.net(&plain, NodeRole::Controller);
     let listener = seams.net.listen(listen).await;
@@ -247,8 +247,8 @@ pub async fn start_on(
     let dialer = NetDialer {
         net: seams.net.clone(),
     };
-    // The blobs come first: this clears the remains of interrupted writes, and the logs need room
-    // to start.
+    // The blobs come first: this clears the remains of interrupted writes, and the logs need disk
+    // space to start.
     let local = LocalBlobs::open(options.data_dir.join("blobs")).map_err(StartError::Blobs)?;
     let storage = storage::open(&options, storage, &seams.random).await?;
     let consensus = Consensus::start(
@@ -306,7 +306,7 @@ fn claim(options: &Options) -> Result<DataDir, DataDirError> {
 }
 
 /// Sets the address at which other nodes reach this one. It is `advertise` if that is set, else the
-/// address in `peers`. A controller that is alone takes the address that it listens on. No node can
+/// address in `peers`. A controller that is alone uses the address that it listens on. No node can
 /// dial the unspecified address: then the address in `peers` with the same port stays. Controllers
 /// that join later know this one by it.
 fn name_itself(options: &mut Options, addr: SocketAddr) {
@@ -387,7 +387,7 @@ fn stores(
     })
 }
 
-/// The parts that the tasks are made from.
+/// The components from which the tasks are built.
 struct Parts {
     freshness: Freshness,
     options: Options,

@@ -35,7 +35,7 @@ pub(crate) struct Freshness {
 }
 
 impl Freshness {
-    /// Makes the value for a controller that starts. It has as long to catch up as one that loses
+    /// Creates the value for a controller that starts. It has as long to catch up as one that loses
     /// its leader.
     pub(crate) fn new(clock: &SharedClock) -> Self {
         Self {
@@ -69,8 +69,8 @@ impl Freshness {
     }
 }
 
-/// Whether this controller counts as a voter when another one ends, with the reason. A rollout must
-/// wait for it: each group needs a majority of its voters.
+/// Whether this controller counts as a voter when another one stops, with the reason. A rollout
+/// must wait for it: each group needs a majority of its voters.
 fn membership(metadata: MemberStatus, messages: &[MemberStatus]) -> (bool, &'static str) {
     match metadata {
         MemberStatus::Voter if messages.iter().all(|one| *one == MemberStatus::Voter) => {
@@ -140,7 +140,7 @@ pub(crate) async fn run(
         }
         tokio::select! {
             () = stop.cancelled() => return,
-            // An error means that the sender is dropped, so consensus has ended. The next round
+            // An error means that the sender is dropped, so consensus has stopped. The next round
             // reports it.
             _ = leadership.changed() => {}
             () = tokio::time::sleep(ASK_EVERY) => {}

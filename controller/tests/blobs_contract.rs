@@ -1,5 +1,5 @@
-//! Tests of the rules for every blob store, run on each of them. Further tests are for some stores
-//! alone: files on this disk, copies on a majority of controllers.
+//! Tests of the rules for every blob store, run on each of them. Further tests are specific to some
+//! stores: files on this disk, copies on a majority of controllers.
 #![expect(
     clippy::unwrap_used,
     clippy::tests_outside_test_module,
@@ -66,7 +66,7 @@ async fn nothing_wrong_is_kept(store: &dyn BlobStore) {
         assert!(matches!(error, BlobError::Mismatch { .. }), "{error}");
         assert!(!store.exists(digest).await.unwrap());
     }
-    // The sender breaks off.
+    // The sender aborts.
     let bytes = content(300_000);
     let digest = Digest::of(&bytes);
     let broken = in_chunks(bytes).take(2).chain(futures::stream::once(async {
@@ -153,7 +153,7 @@ async fn an_object_store_belongs_to_the_first_cluster_that_asks() {
     assert!(beside.is_owned_by("b").await.unwrap());
 }
 
-/// Starts an S3 endpoint with room for one object, and returns its address. It answers a
+/// Starts an S3 endpoint with room for one object, and returns its address. It responds to a
 /// conditional put with `refusal`.
 async fn endpoint(refusal: &'static str) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -304,7 +304,7 @@ fn serve(listener: TcpListener, local: LocalBlobs, shared: Option<ObjectBlobs>) 
     })
 }
 
-/// Starts controllers of which only the first `up` answer.
+/// Starts controllers of which only the first `up` respond.
 async fn controllers(count: usize, up: usize) -> Controllers {
     let mut listeners = Vec::new();
     let mut peers = BTreeMap::new();
@@ -388,7 +388,7 @@ async fn a_missing_or_corrupted_copy_is_repaired_from_a_peer() {
     assert!(!all.stores[0].exists(unknown).await.unwrap());
 }
 
-/// Workers ask controllers for code, in whichever store it is.
+/// Workers ask controllers for code, whichever store holds it.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_controller_hands_out_what_the_shared_store_has() {
     let dir = tempfile::tempdir().unwrap();

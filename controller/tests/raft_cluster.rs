@@ -117,9 +117,9 @@ async fn a_leader_without_a_majority_soon_takes_nothing_and_says_so() {
     for other in (1..=3).filter(|id| *id != leader) {
         cluster.kill(other).await;
     }
-    // The node may have taken this command before it noticed.
+    // The node may have accepted this command before it noticed.
     node.propose("perhaps").await.unwrap_err();
-    // A busy host may delay an answer, but hardly five of them.
+    // A busy host may delay a response, but hardly five of them.
     let mut quickest = Duration::MAX;
     for _ in 0..5 {
         let clock = started();
@@ -209,7 +209,7 @@ async fn a_node_that_was_away_too_long_gets_a_snapshot() {
     let away = (1..=3).find(|id| *id != leader).unwrap();
     cluster.kill(away).await;
     let node = cluster.node(leader).clone();
-    // The commands are large enough that the snapshot travels in several pieces.
+    // The commands are large enough that the snapshot travels in several chunks.
     for i in 0..200 {
         insist(&node, &format!("{i}-{}", "x".repeat(4_000))).await;
     }
@@ -281,8 +281,8 @@ async fn leadership_is_handed_over_on_request() {
     let to = (1..=3).find(|id| *id != leader).unwrap();
     let clock = started();
     let mut leadership = cluster.node(to).watch_leadership();
-    // The hand-over is repeated if the machine is too busy: the next leader must have the whole
-    // log.
+    // The leadership transfer is repeated if the machine is too busy: the next leader must have the
+    // whole log.
     let handed_over = async {
         while !leadership.borrow_and_update().is_leader {
             let (_, node) = cluster.leader().await;
@@ -330,7 +330,7 @@ async fn peers_of_another_cluster_are_refused() {
     let foreign = Consensus::start(options, Journal::default()).await.unwrap();
     let mut members = cluster.members();
     members.insert(9, "127.0.0.1:1".to_owned());
-    // The cluster does not answer the node that is no member, so that node forms no cluster.
+    // The cluster does not respond to the node that is not a member, so that node forms no cluster.
     let error = foreign.initialize(&members).await.unwrap_err();
     assert!(matches!(error, MembershipError::Silent { .. }), "{error}");
     foreign.propose("hello").await.unwrap_err();
@@ -361,7 +361,7 @@ async fn a_node_that_lost_its_disk_takes_no_part_and_says_what_to_do() {
     assert!(reason.starts_with(&advice), "{reason}");
     assert!(reason.contains("hearth controllers remove"), "{reason}");
     assert_eq!(cluster.node(lost).read(Journal::len), 0);
-    // The others go on.
+    // The others continue.
     insist(&node, "after").await;
     assert!(node.watch_fatal().borrow().is_none());
     // One of three nodes has its log, and one has none: no node can be elected.
@@ -401,8 +401,8 @@ impl Machine for Broken {
     }
 }
 
-/// A Raft core that stopped by itself does not end the process. The process that runs it must be
-/// able to notice.
+/// A Raft core that stopped by itself does not terminate the process. The process that runs it must
+/// be able to notice.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_panic_in_the_machine_is_fatal() {
     let dir = tempfile::tempdir().unwrap();

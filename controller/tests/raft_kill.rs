@@ -110,7 +110,7 @@ async fn acknowledged_commands_survive_kill_9() {
     println!("{ROUNDS} kills, {total} commands, none lost");
 }
 
-/// A directory of another node or cluster is refused before anything is written to it.
+/// A directory of another node or cluster is rejected before anything is written to it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn data_of_another_cluster_is_refused() {
     let dir = tempfile::tempdir().unwrap();

@@ -1,5 +1,5 @@
-//! The parts of a gateway that handlers share. They are made once at start, and none of them is
-//! durable.
+//! The components of a gateway that handlers share. They are created once at startup, and none of
+//! them is durable.
 
 use std::sync::{Arc, Weak};
 
@@ -17,7 +17,7 @@ use crate::iam::Iam;
 use crate::options::Options;
 use crate::services::Services;
 
-/// The parts of a gateway.
+/// The shared components of a gateway.
 #[derive(Debug)]
 pub(crate) struct App {
     /// This app, for handlers that borrow it and need the platform of the kit.
@@ -31,7 +31,7 @@ pub(crate) struct App {
     pub(crate) iam: Arc<Iam>,
     /// The services on the kit (`services/`).
     pub(crate) services: Services,
-    /// The parts that one service alone uses.
+    /// The components that only one service uses.
     pub(crate) parts: Parts,
     pub(crate) lambda: Arc<Lambda>,
     pub(crate) functions: Functions,
@@ -44,7 +44,7 @@ impl App {
         MonotonicMs(self.seams.clock.monotonic_ms())
     }
 
-    /// Returns the time of the wall clock.
+    /// Returns the wall-clock time.
     pub(crate) fn unix_ms(&self) -> u64 {
         self.seams.clock.unix_ms()
     }
@@ -59,8 +59,8 @@ pub(crate) struct Admission {
     pub(crate) requests: Arc<Budget>,
     /// The bytes of bodies in memory.
     pub(crate) body_memory: Arc<Budget>,
-    /// The bytes of code packages on their way to clients. They never cause the refusal of other
-    /// requests.
+    /// The bytes of code packages being sent to clients. They never cause other requests to be
+    /// rejected.
     pub(crate) code_memory: Arc<Budget>,
     /// The part of `body_memory` that all unauthenticated clients share.
     pub(crate) unauthenticated: Arc<Budget>,

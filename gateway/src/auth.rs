@@ -42,7 +42,7 @@ pub(crate) struct Authenticator {
     iam: Arc<Iam>,
     /// The names of the cluster's own services in credential scopes.
     services: Vec<&'static str>,
-    /// One verifier for each service by its name, also for services outside.
+    /// One verifier for each service by its name, also for external services.
     verifiers: HashMap<&'static str, Verifier>,
 }
 
@@ -54,7 +54,7 @@ impl std::fmt::Debug for BasicCredentials {
     }
 }
 
-/// The result of the search for an access key.
+/// The result of looking up an access key.
 enum Found {
     Nobody,
     /// The key is not known here, but this gateway does not know all keys yet.
@@ -64,7 +64,7 @@ enum Found {
     Caller(Caller),
 }
 
-/// A caller before the check of the request's body.
+/// A caller whose request body has not been verified yet.
 #[derive(Debug)]
 #[must_use = "a caller is one when the body was checked"]
 pub(crate) struct Claimed {
@@ -79,7 +79,7 @@ impl Claimed {
         &self.access_key_id
     }
 
-    /// Returns the caller, and the way to pass the body on while it arrives.
+    /// Returns the caller, and how to forward the body as it arrives.
     pub(crate) fn streamed(self, parts: &Parts) -> Result<(Caller, StreamedBody), ApiError> {
         let body = match self.pending {
             Some(pending) => pending.streamed()?.1,
@@ -103,8 +103,8 @@ impl Claimed {
 }
 
 impl Authenticator {
-    /// Makes the authenticator from validated options. `services` are the names of the services in
-    /// the table.
+    /// Creates the authenticator from validated options. `services` are the names of the services
+    /// in the table.
     pub(crate) fn new(
         options: &Options,
         root: AccountId,
@@ -125,7 +125,7 @@ impl Authenticator {
             (name, Verifier::new(scope))
         };
         let outside = outside::SERVICES.iter().map(|(name, _)| *name);
-        // Clients sign their requests at APIs of API Gateway for a service of its own.
+        // Clients sign requests to API Gateway APIs for a separate service.
         let own = services.iter().copied().chain(["execute-api"]);
         let verifiers = own.chain(outside).map(verifier);
         Self {
@@ -202,7 +202,7 @@ impl Authenticator {
                 codes::EXPIRED_TOKEN,
                 "The security token included in the request is expired",
             ),
-            // SDKs repeat the request after this error. They do not repeat it after "the token is
+            // SDKs retry the request after this error. They do not retry it after "the token is
             // invalid".
             Found::Unknown => {
                 let text = "Not all access keys and roles are known here yet. Try again.";
@@ -277,8 +277,8 @@ impl Authenticator {
     }
 
     /// Returns the caller of a request whose signature is not checked: the account of its key. Only
-    /// STS sees the session of this cluster that the request belongs to, because sessions pass
-    /// their tags on.
+    /// STS sees the session of this cluster that the request belongs to, because sessions propagate
+    /// their tags.
     fn unchecked(&self, service: &str, key: &str, parts: &Parts) -> Caller {
         let token = parts.headers.get("x-amz-security-token");
         let token = token.and_then(|token| token.to_str().ok());
@@ -314,8 +314,8 @@ impl Authenticator {
     }
 }
 
-/// Whether a page with this origin was served from this machine: from `localhost`, a name below it,
-/// or a loopback address.
+/// Whether a page with this origin was served from this machine: from `localhost`, a subdomain of
+/// it, or a loopback address.
 fn is_of_this_machine(origin: &HeaderValue) -> bool {
     let origin = Uri::try_from(origin.as_bytes()).unwrap_or_default();
     let host = origin.host().unwrap_or_default();

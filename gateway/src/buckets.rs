@@ -1,5 +1,4 @@
-//! Requests to the server of S3, with the events of buckets. The rules are those of
-//! `services/s3events`.
+//! Requests to the S3 server, including bucket events. The rules are those of `services/s3events`.
 
 use std::borrow::Cow;
 use std::panic::AssertUnwindSafe;
@@ -32,13 +31,14 @@ use crate::outside::{self, PolicyWork, keys, lookup, public_access};
 /// bytes, and each character may be an entity.
 const DOCUMENT_MAX_BYTES: usize = 8 << 20;
 
-/// The most objects of `DeleteObjects`.
+/// The maximum number of objects in `DeleteObjects`.
 const DELETIONS_MAX: usize = 1_000;
-/// The most XML tags in a document. The parsed form of an empty element is much larger than its text.
+/// The maximum number of XML tags in a document. The parsed form of an empty element is much larger
+/// than its text.
 const XML_TAGS_MAX: usize = 50_000;
 const CONTENT_MD5: &str = "content-md5";
 
-/// The address of a request whose head is canonical and authorized.
+/// The target bucket and key of a request whose head is canonical and authorized.
 #[derive(Debug)]
 pub(crate) struct AuthorizedAddress(Address);
 
@@ -61,8 +61,8 @@ pub(crate) async fn authorize(
     Ok(AuthorizedAddress(address))
 }
 
-/// Sends a request to the server of S3. If the request has events, this returns when their targets
-/// have them or the message log owes them.
+/// Sends a request to the S3 server. If the request has events, this returns when their targets
+/// have them or they are queued in the message log.
 pub(crate) async fn send(
     app: &Arc<App>,
     cx: &Context,
@@ -255,7 +255,8 @@ async fn with_events(
     let Some(followed) = Followed::of(&cx, &head, bucket, key).await? else {
         return pass(app, Request::from_parts(head, body)).await;
     };
-    // The server may carry out the request of a client that has left. The events follow then, too.
+    // The server may execute the request even if the client has disconnected. The events are still
+    // delivered in that case.
     let (sender, answer) = oneshot::channel();
     let (own, cx) = (Arc::clone(app), cx.into_owned());
     app.tasks.spawn("events of a bucket", async move {
@@ -290,7 +291,7 @@ async fn follow(
     }
     let answer = pass(app, Request::from_parts(head, body)).await?;
     let (head, body) = answer.into_parts();
-    // The server has carried out the request, so there must be room for its answer.
+    // The server has executed the request, so there must be room for its response.
     let _room = app.admission.body_memory.hold(length(&body));
     let answer = Response::from_parts(head, whole(body).await?);
     Ok(followed.after(cx, answer).await?.map(Body::from))
@@ -300,7 +301,7 @@ async fn pass(app: &App, request: Request<Body>) -> Result<Response<Body>, ApiEr
     outside::forward(app, Service::S3, request).await
 }
 
-/// Returns the most bytes that a document takes.
+/// Returns the maximum size of a document in bytes.
 fn length(body: &Body) -> usize {
     let length = http_body::Body::size_hint(body).upper();
     let length = length.and_then(|length| usize::try_from(length).ok());
@@ -328,7 +329,8 @@ async fn sent(app: &App, headers: &HeaderMap, body: Body) -> Result<Bytes, ApiEr
 fn check_digest(headers: &HeaderMap, body: &[u8]) -> Result<(), ApiError> {
     let mut declared = BodyDigest::default();
     let text = headers.get(CONTENT_SHA256).map(HeaderValue::as_bytes);
-    // Other texts say that the body is not signed, or that it came in chunks with own signatures.
+    // Other values mean that the body is not signed, or that it came in chunks with their own
+    // signatures.
     let is_declared = text.is_some_and(|text| hex::decode_to_slice(text, &mut declared).is_ok());
     if !is_declared || declared == digest(body) {
         return Ok(());
@@ -338,7 +340,7 @@ fn check_digest(headers: &HeaderMap, body: &[u8]) -> Result<(), ApiError> {
     Err(ApiError::new(code, text))
 }
 
-/// Reads a document of the server or of a client.
+/// Reads a document from the server or from a client.
 pub(crate) async fn whole(body: Body) -> Result<Bytes, ApiError> {
     let read = Limited::new(body, DOCUMENT_MAX_BYTES).collect().await;
     let read = read.map_err(|error| {

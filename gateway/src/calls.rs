@@ -1,4 +1,4 @@
-//! Calls from services of this cluster to servers outside. Clients' own requests are passed on by
+//! Calls from services of this cluster to external servers. Clients' own requests are forwarded by
 //! `http/outside.rs`.
 
 use bytes::Bytes;
@@ -14,10 +14,10 @@ use crate::app::App;
 use crate::buckets;
 use crate::outside::{self, json, s3};
 
-/// The largest answer that is read, in bytes. A template of CloudFormation has up to 1 MB.
+/// The response size limit, in bytes. A CloudFormation template has up to 1 MB.
 const ANSWER_MAX_BYTES: usize = 32 << 20;
 
-/// Calls an operation of a service outside, with the permissions of the caller.
+/// Calls an operation of an external service, with the permissions of the caller.
 pub(crate) async fn outside(
     app: &App,
     cx: &Context,
@@ -56,7 +56,7 @@ pub(crate) async fn outside(
     ))
 }
 
-/// Sends a request to a service outside, signed with the operator's key.
+/// Sends a request to an external service, signed with the operator's key.
 pub(crate) async fn send(
     app: &App,
     cx: &Context,

@@ -1,4 +1,4 @@
-//! The parts of a gateway that prove who a caller is.
+//! The gateway components that authenticate callers.
 
 use std::sync::Arc;
 

@@ -2,7 +2,7 @@
 //! gateway keeps soft state only, and nothing here is durable. Any number of gateways serve one
 //! cluster side by side.
 //!
-//! [`start`] is the whole interface. A caller gives [`Options`] and the seams (clock, chance,
+//! [`start`] is the whole interface. A caller passes [`Options`] and the seams (clock, randomness,
 //! network) and gets a running [`Gateway`]. The caller sets up the telemetry of the process, from
 //! `Options::telemetry`.
 
@@ -65,7 +65,7 @@ pub use hearth_lambda::ProfilesError;
 pub use hearth_node::config::Secret;
 pub use hearth_routing::EventOptions;
 
-/// The time that tasks get after the time of the requests in flight.
+/// The extra time that tasks get after the grace period for requests in flight.
 const SHUTDOWN_SLACK: Duration = Duration::from_secs(5);
 
 /// The reason why a gateway does not start.
@@ -89,7 +89,7 @@ pub enum StartError {
     /// The cluster's id is invalid.
     #[error("cluster id")]
     ClusterId(#[source] hearth_node::grpc::ClusterIdError),
-    /// The clients of the services around the cluster cannot be made.
+    /// The clients of the services around the cluster cannot be created.
     #[error("clients of destinations")]
     Services(#[source] hearth_aws_client::ServicesOptionsError),
     /// The signing profiles for code are invalid.
@@ -98,7 +98,7 @@ pub enum StartError {
     /// The price table cannot be used.
     #[error("the price table {0:?}: {1}")]
     Prices(PathBuf, String),
-    /// The gRPC services cannot be built, which is a fault of the build.
+    /// The gRPC services cannot be built, which is a bug in the build.
     #[error("gRPC services")]
     Grpc(#[source] Box<dyn std::error::Error + Send + Sync>),
 }
@@ -114,27 +114,27 @@ pub struct Gateway {
     grace: Duration,
     /// The token that is cancelled first, because streams to workers must outlive the running work.
     serving: CancellationToken,
-    /// Cancelled when the last connection has ended.
+    /// Cancelled when the last connection has closed.
     served: CancellationToken,
-    /// Cancelled when the last event and the last batch of a queue have ended.
+    /// Cancelled when the last event and the last batch of a queue have completed.
     worked: CancellationToken,
     shutdown: Shutdown,
     limit: Duration,
 }
 
 impl Gateway {
-    /// Waits until this gateway cannot go on, and returns the reason. The gateway must then be shut
-    /// down and started again.
+    /// Waits until this gateway cannot continue, and returns the reason. The gateway must then be
+    /// shut down and started again.
     pub async fn failed(&self) -> String {
         self.shutdown.failed().await
     }
 
     /// Drains the gateway, then accepts no more connections and requests. Requests in flight may
-    /// end, up to the limits of the options.
+    /// finish, up to the limits of the options.
     pub async fn shutdown(self) {
         self.drain.end(self.grace).await;
         self.serving.cancel();
-        // Connections end themselves at the limit. Work without a client ends sooner.
+        // Connections close themselves at the limit. Work without a client finishes sooner.
         let limit = self.limit + SHUTDOWN_SLACK;
         let served = tokio::time::timeout(limit, self.served.cancelled());
         let worked = tokio::time::timeout(SHUTDOWN_SLACK, self.worked.cancelled());
@@ -226,7 +226,7 @@ fn open_tls(options: &Options, seams: &Seams) -> Result<Tls, StartError> {
     Tls::open(&options.tls, None, me, &seams.clock).map_err(StartError::Tls)
 }
 
-/// The parts of this node that its crates share.
+/// The components of this node that its crates share.
 #[derive(Debug)]
 struct Node<'a> {
     seams: &'a Seams,
@@ -319,7 +319,7 @@ fn assemble(options: &Options, node: Node<'_>) -> Result<(Arc<App>, Routing), St
     Ok((Arc::new_cyclic(app), routing))
 }
 
-/// Returns the prices of the bill. The account of the root credentials sees the bills of all others.
+/// Returns the billing prices. The account of the root credentials sees the bills of all others.
 fn billing(options: &Options, root: &AccountId) -> Result<Arc<Billing>, StartError> {
     let file = &options.prices;
     let wrong = |error: String| StartError::Prices(file.clone(), error);
@@ -331,7 +331,7 @@ fn billing(options: &Options, root: &AccountId) -> Result<Arc<Billing>, StartErr
     billing.map(Arc::new).map_err(wrong)
 }
 
-/// Returns the parts that come from the options alone.
+/// Returns the components that depend only on the options.
 fn parts(options: &Options) -> Parts {
     let parts = Parts::default()
         .with(Arc::new(web::Web::new(options)))
@@ -391,7 +391,7 @@ fn iam(options: &Options, seams: &Seams, mirror: Arc<Mirror>) -> (Arc<Iam>, Opti
     let token_issuer = TokenIssuer::new(&options.iam.issuer, &session_keys[0], place);
     let vaults = Vaults {
         // Users' access keys are in backups, and a restored cluster has another id. So the keys are
-        // sealed without the id. Keys that were sealed with the id can be opened too.
+        // encrypted without the id. Keys that were encrypted with the id can be decrypted too.
         keys: vault(&keys, "").opening_also(vault(&keys, &options.cluster_id)),
         sessions: vault(&session_keys, &options.cluster_id),
         seams: seams.clone(),
@@ -404,8 +404,8 @@ fn iam(options: &Options, seams: &Seams, mirror: Arc<Mirror>) -> (Arc<Iam>, Opti
     (Arc::new(iam), token_issuer)
 }
 
-/// Returns the secret for links and sealed data. Without credentials (`auth = "any"`) they are
-/// valid at this gateway alone, until it ends.
+/// Returns the secret for links and encrypted data. Without credentials (`auth = "any"`) they are
+/// valid only at this gateway, until it exits.
 fn link_secret(options: &Options, seams: &Seams) -> String {
     match options.secret_access_key.0.as_str() {
         "" => hex::encode(seams.random.bytes(32)),

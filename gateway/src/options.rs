@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::web::Network;
 
-/// The authentication of callers.
+/// How callers are authenticated.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Auth {
@@ -32,21 +32,21 @@ pub enum Auth {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct IamOptions {
-    /// The key that seals the secrets of access keys. It is the same at all gateways. Empty: the
+    /// The key that encrypts the secrets of access keys. It is the same on all gateways. Empty: the
     /// root credentials' secret.
     pub key: Secret,
-    /// The key that seals session tokens. It is the same at all gateways and controllers. Empty: a
-    /// key made of `key`.
+    /// The key that encrypts session tokens. It is the same on all gateways and controllers. Empty:
+    /// a key derived from `key`.
     pub session_key: Secret,
-    /// Other keys with which controllers made, or will make, sessions and identity tokens. They are
-    /// needed while `session_key` is changed.
+    /// Other keys with which controllers issued, or will issue, sessions and identity tokens. They
+    /// are needed while `session_key` is being rotated.
     pub other_session_keys: Vec<Secret>,
-    /// Former values of `key`. Secrets that they sealed can still be opened.
+    /// Former values of `key`. Secrets that they encrypted can still be decrypted.
     pub old_keys: Vec<Secret>,
     /// Whether a new function needs an existing role that trusts Lambda.
     pub enforce_roles: bool,
-    /// The address at which other services reach a gateway to check functions' identity tokens. It
-    /// is the same at all gateways and controllers. Empty: there are no identity tokens.
+    /// The URL at which other services reach a gateway to verify functions' identity tokens. It is
+    /// the same on all gateways and controllers. Empty: there are no identity tokens.
     pub issuer: String,
 }
 
@@ -56,7 +56,7 @@ pub struct IamOptions {
 pub struct Options {
     /// This node's number, unique in the cluster.
     pub node_id: u64,
-    /// The cluster of this gateway. Nodes of other clusters refuse the gateway. Empty: the gateway
+    /// The cluster of this gateway. Nodes of other clusters reject the gateway. Empty: the gateway
     /// accepts any cluster.
     pub cluster_id: String,
     /// The address for AWS clients and gRPC clients.
@@ -71,20 +71,21 @@ pub struct Options {
     pub admin_listen: SocketAddr,
     /// The controllers, each as `host:port`.
     pub controllers: Vec<String>,
-    /// The region for which this cluster answers.
+    /// The region that this cluster serves.
     pub region: String,
     /// The account of the root credentials, 12 digits.
     pub account_id: String,
-    /// The authentication of callers.
+    /// How callers are authenticated.
     pub auth: Auth,
     /// The root access key of the account.
     pub access_key_id: String,
     /// The secret of the root access key.
     pub secret_access_key: Secret,
-    /// The end of functions' addresses (`<id>.lambda-url.<region>.<url_domain>`). Empty: the
-    /// addresses are paths of the gateway.
+    /// The domain suffix of function URLs (`<id>.lambda-url.<region>.<url_domain>`). Empty:
+    /// function URLs are paths on the gateway.
     pub url_domain: String,
-    /// Whether requests at URLs need `lambda:InvokeFunction` as well as `lambda:InvokeFunctionUrl`.
+    /// Whether requests to function URLs need `lambda:InvokeFunction` as well as
+    /// `lambda:InvokeFunctionUrl`.
     pub url_needs_invoke: bool,
     /// The networks that requests for tenants may reach: `public`, `private` or an address range.
     /// The cluster's own ports and link-local addresses are always denied.
@@ -93,56 +94,56 @@ pub struct Options {
     pub outbound_denied: Vec<String>,
     /// Whether `private` is added to `outbound_networks`, and mappings may name any Kafka server.
     pub apis_reach_private: bool,
-    /// The header timeout: the longest time for a request's head.
+    /// The timeout for receiving a request's head.
     pub header_timeout: HumanDuration,
-    /// The longest silence within a request's body.
+    /// The maximum idle time while receiving a request's body.
     pub body_idle_timeout: HumanDuration,
-    /// The longest time for a whole body.
+    /// The timeout for receiving a whole body.
     pub body_timeout: HumanDuration,
     /// The longest timeout that a function may have.
     pub max_function_timeout: HumanDuration,
     /// The longest time that an invocation waits for a sandbox.
     pub queue_timeout: HumanDuration,
-    /// The longest time for a metadata operation, with retries at other controllers.
+    /// The timeout for a metadata operation, including retries on other controllers.
     pub control_timeout: HumanDuration,
     /// The time between the start of a shutdown and the closing of the port. Clients and load
-    /// balancers can change to another gateway in this time. It ends early when no client is
+    /// balancers can switch to another gateway in this time. It ends early when no client is
     /// connected.
     pub drain_grace: HumanDuration,
-    /// The time after `drain_grace` that requests in flight have to end at a shutdown.
+    /// The time after `drain_grace` that requests in flight get to finish on shutdown.
     pub shutdown_timeout: HumanDuration,
-    /// The maximum number of requests in flight. More requests are refused.
+    /// The maximum number of requests in flight. Further requests are rejected.
     pub max_requests: u32,
     /// The maximum number of connections. More connections wait in the kernel's queue.
     pub max_connections: u32,
-    /// The maximum bytes of bodies and answers in memory. More requests are refused, and so are
-    /// those of a connection that has more than is left. Unsigned requests (public URLs of
-    /// functions, health checks) share half of it. The limit does not bound the answers to accepted
-    /// requests. These answers count, but are held in any case, up to 6 MB each, until clients have
-    /// read them. Code downloads may take the same amount again.
+    /// The maximum bytes of bodies and responses in memory. Further requests are rejected, and so
+    /// are those of a connection that holds more than remains free. Unsigned requests (public
+    /// function URLs, health checks) share half of it. The limit does not bound the responses to
+    /// accepted requests. These responses count, but are held in any case, up to 6 MB each, until
+    /// clients have read them. Code downloads may use the same amount again.
     pub max_body_memory: HumanSize,
     /// The options for IAM and STS.
     pub iam: IamOptions,
     /// The options for event invocations.
     pub events: EventOptions,
     /// The token with which an S3 server reports writes to `/_hearth/s3-events`. Empty: no reports
-    /// are taken.
+    /// are accepted.
     pub s3_events_token: Secret,
     /// The services around the cluster: destinations and dead-letter queues.
     pub endpoints: ServicesOptions,
     /// The message brokers that event sources are read from. A key is the ARN of a broker, its
-    /// name, the beginning of ARNs with a `*`, or a server of a self-managed cluster.
+    /// name, an ARN prefix followed by a `*`, or a server of a self-managed cluster.
     pub brokers: BTreeMap<String, BrokerOptions>,
-    /// The signing profiles with accepted signatures on code packages. A key is the ARN of a
-    /// profile's version. The value is a file with certificates (PEM) of the signers, or of the
-    /// authorities that certify them.
+    /// The signing profiles whose signatures on code packages are accepted. A key is the ARN of a
+    /// profile's version. The value is a file with certificates (PEM) of the signers, or of their
+    /// CAs.
     pub signing_profiles: BTreeMap<String, PathBuf>,
-    /// The file with the prices of the bill. Empty: the prices of AWS.
+    /// The file with the billing prices. Empty: AWS's prices.
     pub prices: PathBuf,
     /// The registries from which container images come.
     pub registries: RegistryOptions,
-    /// The gateway's certificate for other nodes, and the authorities that it trusts. Clients'
-    /// connections do not use them.
+    /// The gateway's certificate for other nodes, and the CAs that it trusts. Clients' connections
+    /// do not use them.
     pub tls: TlsOptions,
     /// The options for logs and traces.
     pub telemetry: TelemetryOptions,
@@ -330,7 +331,7 @@ log_filter = "info"
 /// The error for invalid options.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum OptionsError {
-    /// No controller is named.
+    /// No controller is configured.
     #[error("controllers is empty: name at least one host:port")]
     NoControllers,
     /// The account is not 12 digits, or is reserved.
@@ -371,7 +372,7 @@ impl Options {
         u32::try_from(self.max_function_timeout.0.as_secs()).unwrap_or(u32::MAX)
     }
 
-    /// Checks the options once, at start.
+    /// Checks the options once, at startup.
     pub fn validate(&self) -> Result<(), OptionsError> {
         if !(1..=TIMEOUT_MAX_S).contains(&self.max_function_timeout_s()) {
             return Err(OptionsError::FunctionTimeout);

@@ -46,7 +46,7 @@ pub(crate) fn context(app: &Arc<App>, caller: &Caller, asked: Asked) -> Context 
     }
 }
 
-/// The policies that decide about one caller.
+/// The policies that apply to one caller.
 struct Policies {
     app: Arc<App>,
     caller: Caller,
@@ -154,7 +154,7 @@ fn unexpected(reply: &ControlReply) -> Error {
     Error::new(ErrorCode::Internal, text)
 }
 
-/// Returns the error of an invocation that a service asked for.
+/// Returns the error of an invocation that a service requested.
 fn failed(error: ApiError) -> Error {
     let code = match error.code() {
         codes::ACCESS_DENIED => ErrorCode::AccessDenied,
@@ -186,7 +186,7 @@ impl App {
         prepare(&self.lambda, request).await.map_err(failed)
     }
 
-    /// Prepares an invocation whose answer the client gets while the function writes it.
+    /// Prepares an invocation whose response is streamed to the client as the function writes it.
     pub(crate) async fn streamed_call(
         &self,
         cx: &Context,
@@ -365,7 +365,7 @@ impl Platform for App {
         request: http::Request<Bytes>,
     ) -> std::result::Result<http::Response<Bytes>, Failure> {
         let (parts, body) = request.into_parts();
-        // The name of a user pool's issuer leads to AWS, but the pools of this cluster are here.
+        // The name of a user pool's issuer points to AWS, but the pools of this cluster are here.
         if let Some(answer) = hearth_cognito_idp::issued(&self.services.mirror, &parts) {
             return Ok(answer);
         }

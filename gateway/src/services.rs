@@ -23,10 +23,10 @@ use crate::app::App;
 use crate::platform;
 use hearth_kit::Caller;
 
-/// The interval of the search for work that is due by the clock.
+/// The interval between checks for scheduled work that is due.
 const KEEP_UP_EVERY: Duration = Duration::from_mins(5);
-/// The longest work of one service for one account. This is Hearth's own limit: a rotation has four
-/// steps of at most 15 minutes.
+/// The time limit for one service's work for one account. This is Hearth's own limit: a rotation
+/// has four steps of at most 15 minutes.
 const KEEP_UP_MAX: Duration = Duration::from_hours(1);
 /// The number of accounts with work in progress at the same time.
 const ACCOUNTS_AT_A_TIME: usize = 8;
@@ -35,7 +35,7 @@ const ACCOUNTS_AT_A_TIME: usize = 8;
 #[derive(Debug)]
 pub(crate) struct Services {
     all: Vec<Arc<Service>>,
-    /// The services with addresses of their own.
+    /// The services with endpoints of their own.
     fronts: Vec<Arc<Service>>,
     /// The documents that the services watch.
     pub(crate) mirror: Arc<Mirror>,
@@ -49,7 +49,7 @@ impl Services {
         Self::except(|_| false)
     }
 
-    /// Returns the services that are not at servers outside.
+    /// Returns the services that are not provided by external servers.
     pub(crate) fn except(is_outside: impl Fn(&str) -> bool) -> Self {
         let all = [
             hearth_apigateway::service(),
@@ -93,7 +93,7 @@ impl Services {
         }
     }
 
-    /// Adds the parts that the services alone use to those of this node.
+    /// Adds the components that only the services use to this node's components.
     pub(crate) fn with_parts(&self, parts: Own) -> Own {
         self.all
             .iter()
@@ -139,12 +139,12 @@ impl Services {
         }
         // Vault sends a client's request to `//`.
         let path = parts.uri.path().trim_start_matches('/');
-        // Lambda's paths begin with a date. Its requests have a way of their own.
+        // Lambda's paths start with a date. Its requests have their own code path.
         if path.starts_with("20") && path.as_bytes().get(4) == Some(&b'-') {
             return None;
         }
         let scope = sigv4::claimed_service(parts);
-        // Older clients send forms to the address of a resource, such as a queue.
+        // Older clients send forms to a resource URL, such as a queue's.
         let named = scope.as_deref().and_then(|scope| self.named(scope));
         if let Some(service) = named.filter(|service| service.model.older.is_some()) {
             return Some((service, Named::Whole));
@@ -167,8 +167,8 @@ impl Services {
         }
     }
 
-    /// Returns the service with a name that has the path of a request. Two services may have the
-    /// same name in credential scopes, as those of API Gateway have.
+    /// Returns the service with this name that serves the request's path. Two services may share a
+    /// name in credential scopes, as those of API Gateway do.
     fn of_path(&self, name: &str, parts: &Parts) -> Option<&Arc<Service>> {
         let is_rest = |service: &&Arc<Service>| {
             let is_other = service.model.name != "lambda";
@@ -180,7 +180,7 @@ impl Services {
             .or(first)
     }
 
-    /// Returns the service whose front has the address of a request, and the address's owner.
+    /// Finds the service and account that own the request's endpoint.
     pub(crate) fn at_front(&self, parts: &Parts) -> Option<(&Arc<Service>, AccountId)> {
         self.fronts.iter().find_map(|service| {
             let front = service.front()?;
@@ -188,7 +188,8 @@ impl Services {
         })
     }
 
-    /// Returns the work that services do as long as the gateway runs, by the service's name.
+    /// Returns the background work that services do as long as the gateway runs, by the service's
+    /// name.
     pub(crate) fn work(&self) -> impl Iterator<Item = (&'static str, Work)> + '_ {
         let all = self.all.iter();
         all.filter_map(|service| Some((service.model.name, service.work()?)))
@@ -222,8 +223,8 @@ pub(crate) enum Named {
     Whole,
     /// The request is a form without credentials, which names it.
     InForm,
-    /// The request is `GetCallerIdentity` in a signed address. `aws-iam-authenticator` and other
-    /// tools receive such an address instead of credentials, and learn the signer by it.
+    /// The request is `GetCallerIdentity` in a presigned URL. `aws-iam-authenticator` and other
+    /// tools receive such a URL instead of credentials, and learn the signer from it.
     InAddress,
 }
 
@@ -233,8 +234,8 @@ fn asks_for_caller(parts: &Parts) -> bool {
     form.is_some_and(|form| form.action() == Some("GetCallerIdentity"))
 }
 
-/// Starts the work that services do beside the requests. The work begins when the mirror is
-/// complete, and ends with the gateway.
+/// Starts the services' background work. It starts once the mirror is complete, and stops with the
+/// gateway.
 pub(crate) fn begin(app: &Arc<App>, shutdown: &Shutdown) {
     let spawn = |name, work: BoxFuture<'static, ()>| {
         let (catalog, token) = (Arc::clone(&app.functions.catalog), shutdown.token());
@@ -255,8 +256,9 @@ pub(crate) fn begin(app: &Arc<App>, shutdown: &Shutdown) {
     }
 }
 
-/// Refuses an operation while the mirror is not complete. A handler would take a missing rule,
-/// subscription or policy for one that does not exist, and would drop an accepted message.
+/// Rejects an operation while the mirror is not complete. A handler would treat a rule,
+/// subscription or policy that is not mirrored yet as nonexistent, and would drop an accepted
+/// message.
 pub(crate) fn check_started(app: &App) -> Result<(), ApiError> {
     match app.services.mirror.is_complete() {
         true => Ok(()),
@@ -274,7 +276,7 @@ pub(crate) async fn end(app: Arc<App>) {
     hearth_ce::write(&cx).await;
 }
 
-/// Makes the deliveries that services owe.
+/// Performs the services' pending deliveries.
 async fn deliver(app: Arc<App>) {
     let owner = Caller::anonymous(app.auth.root().clone());
     let cx = platform::context(&app, &owner, Asked::default());
@@ -282,8 +284,8 @@ async fn deliver(app: Arc<App>) {
     deliveries::work(&cx, find).await;
 }
 
-/// Does the work of all services that is due by the clock. It is for the cluster's own account, and
-/// for those with functions or watched documents.
+/// Runs all services' scheduled work that is due, for the cluster's own account and for accounts
+/// with functions or watched documents.
 async fn keep_up(app: Arc<App>) {
     loop {
         tokio::time::sleep(KEEP_UP_EVERY).await;

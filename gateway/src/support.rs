@@ -89,8 +89,8 @@ impl SourceSupport for OfGateway {
     }
 }
 
-/// Returns the type of a function's error. Its text and its stack are the account's own, and the
-/// log of the pipe has them.
+/// Returns the type of a function's error. Its message and stack trace are private to the account,
+/// and are in the pipe's log.
 fn error_type(failure: &Failure) -> String {
     let payload: Value = hearth_core::json::from_str(&failure.message).unwrap_or_default();
     let kind = payload["errorType"].as_str().unwrap_or_default();

@@ -1,5 +1,5 @@
-//! Tests of messages from other releases: bytes of the release before this one, and bytes that only
-//! a later release knows.
+//! Tests of messages from other releases: bytes of the previous release, and bytes that only a
+//! later release knows.
 
 use hearth_core::control::{ControlReply, ControlRequest};
 use prost::Message as _;
@@ -8,7 +8,7 @@ use crate::convert::{decode_answer, decode_request};
 use crate::internal::v1 as pb;
 use crate::v1 as pb_v1;
 
-/// The bytes were written by hand from the definitions of the release before. They must never
+/// The bytes were written by hand from the definitions of the previous release. They must never
 /// change.
 #[test]
 fn messages_of_the_release_before_are_read() {
@@ -71,8 +71,8 @@ fn members_of_later_releases_are_ignored() {
     assert!(serde_json::from_slice::<ControlReply>(cluster).is_ok());
 }
 
-/// A client of the release before sends no image. A gateway of that release ignores the image, and
-/// then finds no archive either.
+/// A client of the previous release sends no image. A gateway of that release ignores the image,
+/// and then finds no archive either.
 #[test]
 fn the_earlier_release_ignores_only_the_members_for_images() {
     let create = pb_v1::CreateFunctionRequest::decode(&b"\x0a\x01f\x2a\x02PK"[..]).unwrap();

@@ -51,7 +51,7 @@ pub fn decode_request(call: &pb::ControlCall) -> Result<ControlRequest, ConvertE
     serde_json::from_slice(&call.request).map_err(|e| ConvertError::new("control request", e))
 }
 
-/// Converts an answer into its message.
+/// Converts a response into its message.
 pub fn encode_answer(answer: &Result<ControlReply>) -> pb::ControlAnswer {
     let result = match answer {
         Ok(reply) => pb::control_answer::Result::Reply(encode(reply)),
@@ -63,7 +63,7 @@ pub fn encode_answer(answer: &Result<ControlReply>) -> pb::ControlAnswer {
     }
 }
 
-/// Reads an answer from its message. An answer that cannot be read is an internal error.
+/// Reads a response from its message. A response that cannot be read is an internal error.
 pub fn decode_answer(answer: &pb::ControlAnswer) -> Result<ControlReply> {
     let unreadable = |e: &dyn std::fmt::Display| {
         Error::new(
@@ -132,7 +132,7 @@ pub fn required_pool(pool: Option<&pb::Pool>) -> Result<PoolKey, ConvertError> {
 }
 
 /// Sandboxes of a tenant are written as `version:tenant`. A release that does not know tenants
-/// cannot read this as a version, so it refuses the message. If the tenant were in a separate
+/// cannot read this as a version, so it rejects the message. If the tenant were in a separate
 /// field, that release would take the sandboxes for shared ones.
 impl From<&VersionKey> for pb::Version {
     fn from(key: &VersionKey) -> Self {
@@ -207,7 +207,7 @@ mod tests {
             };
             assert_eq!(VersionKey::try_from(&pb::Version::from(&key)).unwrap(), key);
         }
-        // A release without tenants refuses this version.
+        // A release without tenants rejects this version.
         let travels = pb::Version::from(&key.for_tenant(&"blue".parse().unwrap()));
         assert!(version_key("123456789012", "f", &travels.version, 3).is_err());
     }

@@ -42,7 +42,7 @@ pub fn to_status(error: &Error) -> Status {
     status
 }
 
-/// Returns the caller's error for a failed RPC to another node: the node could not answer.
+/// Returns the caller's error for a failed RPC to another node: the node could not respond.
 pub fn from_status(status: &Status) -> Error {
     Error::new(
         ErrorCode::Unavailable,

@@ -1,5 +1,5 @@
-//! The cost of a request through an HTTP API and through a REST API, beside a plain Invoke of the
-//! same function.
+//! The cost of a request through an HTTP API and through a REST API, compared with a plain Invoke
+//! of the same function.
 
 use anyhow::Context as _;
 use hearth_tests::cluster::{Ready, TestCluster};
@@ -46,7 +46,7 @@ async fn call(ready: &Ready, service: &str, path: &str, input: Value) -> anyhow:
     serde_json::from_slice(&answer.body).context("reading an answer")
 }
 
-/// Returns a request of a client without credentials.
+/// Returns a request from an anonymous client.
 fn request(ready: &Ready, path: &str) -> Vec<u8> {
     let host = ready.endpoint.trim_start_matches("http://");
     let head = format!(

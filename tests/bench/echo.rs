@@ -1,4 +1,4 @@
-//! The reference for the warm path: the smallest hyper server that answers with the body of the
+//! The baseline for the warm path: the smallest hyper server that responds with the body of the
 //! request.
 
 use std::convert::Infallible;
@@ -53,7 +53,7 @@ pub(crate) async fn serve() -> anyhow::Result<()> {
     serve_http(announce().await?, answer).await
 }
 
-/// Starts the echo server as a process of its own. Returns the process and its address.
+/// Starts the echo server as a separate process. Returns the process and its address.
 pub(crate) async fn start() -> anyhow::Result<(Child, String)> {
     let mut child = Command::new(std::env::current_exe().context("finding this executable")?)
         .arg("echo")

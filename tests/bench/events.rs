@@ -1,6 +1,6 @@
 //! The cost of event invocations. The bench measures how fast three controllers accept events,
-//! beside a plain loop of writes and syncs on the same disk in the same run. It also measures the
-//! databases that could hold the log (docs/internals/adr/0019).
+//! compared with a plain loop of writes and syncs on the same disk in the same run. It also
+//! measures the databases that could hold the log (docs/internals/adr/0019).
 
 use std::io::Write as _;
 use std::path::Path;
@@ -19,7 +19,7 @@ use super::report;
 
 const SMALL: usize = 1_024;
 const LARGE: usize = 1_024 * 1_024;
-/// The size of a value. The log cuts an entry into values of this size.
+/// The size of a value. The log splits an entry into values of this size.
 const VALUE: usize = 4 * 1_024;
 const SMALL_WRITES: u64 = 400;
 const LARGE_WRITES: u64 = 40;
@@ -27,7 +27,7 @@ const CONNECTIONS: [usize; 3] = [1, 16, 64];
 const ROUND: Duration = Duration::from_secs(3);
 /// The number of functions that events are sent to. All events of one function are in one group.
 const FUNCTIONS: u32 = 8;
-/// The numbers of groups of the message log, each in a cluster of its own.
+/// The message log group counts to measure, each in a separate cluster.
 const GROUPS: [u32; 2] = [1, 4];
 
 /// Writes of one size. Each write is synced before the next.
@@ -42,12 +42,12 @@ struct Writes {
     left_bytes: u64,
 }
 
-/// The numbers of a cluster with this number of groups of the message log.
+/// The measurements of a cluster with this number of message log groups.
 #[derive(Debug, Serialize)]
 struct Accepted {
     groups: u32,
     rounds: Vec<Round>,
-    /// The events that ran to their end in a second, from the first until all had run.
+    /// The events completed per second, from the first until all had run.
     run_per_s: f64,
 }
 
@@ -71,7 +71,7 @@ pub(crate) async fn bench() -> anyhow::Result<()> {
     report::write_json(&report, &repository().join("target/bench"), "events.json")
 }
 
-/// Starts a cluster with these numbers of controllers and of groups of the message log.
+/// Starts a cluster with these numbers of controllers and of message log groups.
 pub(crate) async fn start(dir: &Path, controllers: u16, groups: u32) -> anyhow::Result<Running> {
     let dir = dir.join(format!("cluster-{controllers}-{groups}"));
     std::fs::create_dir(&dir).context("making a directory")?;

@@ -1,5 +1,5 @@
-//! The reference for the cold path: the smallest Runtime API, which hands one event to a program
-//! and reads its answer.
+//! The baseline for the cold path: the smallest Runtime API, which sends one event to a program and
+//! reads its response.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -47,7 +47,7 @@ async fn answer(
     Ok(response)
 }
 
-/// Starts `command` with a Runtime API, and returns the microseconds until its first answer.
+/// Starts `command` with a Runtime API, and returns the microseconds until its first response.
 pub(crate) async fn first_answer(mut command: Command) -> anyhow::Result<u64> {
     let listener = TcpListener::bind("127.0.0.1:0")
         .await

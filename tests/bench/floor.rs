@@ -1,9 +1,9 @@
-//! The floor of the warm path: a gateway and a worker that only pass bytes on.
+//! A lower bound for the warm path: a gateway and a worker that only forward bytes.
 //!
-//! They have no signatures, TLS, gRPC, quotas, sandboxes, timeouts, usage, logs or metrics. Each is a
-//! process with one thread. The link between them has raw frames, which are written in batches. The
-//! function is the real one, with AWS's runtime client. So Hearth's design cannot cost less than
-//! this on the same machine.
+//! They have no signatures, TLS, gRPC, quotas, sandboxes, timeouts, usage, logs or metrics. Each is
+//! a process with one thread. The link between them has raw frames, which are written in batches.
+//! The function is the real one, with AWS's runtime client. So Hearth's design cannot cost less
+//! than this on the same machine.
 
 use std::collections::{HashMap, VecDeque};
 use std::convert::Infallible;
@@ -24,7 +24,7 @@ use crate::echo::{announce, body, serve_http};
 
 /// The number of the function's processes: four for each CPU of the test machine, as in Hearth.
 const RUNTIMES: usize = 8;
-/// The most frames that wait for the link. Each connection of the load has at most one.
+/// The maximum number of frames queued for the link. Each load connection has at most one.
 const FRAMES_MAX: usize = 4_096;
 
 /// The id of an invocation, and its event or its response.
@@ -36,7 +36,7 @@ fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Reads frames until the link ends.
+/// Reads frames until the link closes.
 async fn read(link: OwnedReadHalf, mut on_frame: impl FnMut(Frame)) -> anyhow::Result<()> {
     let mut link = BufReader::new(link);
     loop {
@@ -72,7 +72,7 @@ pub(crate) async fn gateway(worker: &str) -> anyhow::Result<()> {
     let (from_worker, to_worker) = stream.into_split();
     let (link, frames) = mpsc::channel(FRAMES_MAX);
     tokio::spawn(write(to_worker, frames));
-    // The last id, and the clients that wait.
+    // The last id, and the waiting clients.
     let pending = Arc::new(Mutex::new((0, HashMap::new())));
     let waiting = Arc::clone(&pending);
     let answer = move |request: Request<Incoming>| {
@@ -106,8 +106,8 @@ struct Pool {
 }
 
 impl Pool {
-    /// Gives events to the runtimes that worked last, because the CPU's caches still have their
-    /// memory.
+    /// Gives events to the runtimes that ran most recently, because the CPU's caches still have
+    /// their memory.
     fn deliver(&mut self) {
         while !self.events.is_empty()
             && let Some(runtime) = self.idle.pop()
@@ -118,7 +118,7 @@ impl Pool {
     }
 }
 
-/// Answers the two requests of the Runtime API that an invocation needs.
+/// Handles the two requests of the Runtime API that an invocation needs.
 async fn runtime_api(
     request: Request<Incoming>,
     pool: Arc<Mutex<Pool>>,

@@ -16,13 +16,13 @@ pub(crate) enum Kind {
     Rust,
     /// A two-line python handler.
     Python,
-    /// A two-line handler of Node.js.
+    /// A two-line Node.js handler.
     Node,
-    /// A python handler that answers requests at APIs.
+    /// A python handler that responds to API requests.
     Page,
     /// A python handler that waits for [`SLEEP_MS`].
     Sleeper,
-    /// A python handler that waits for [`LONG_SLEEP_S`], and answers with the id of its sandbox.
+    /// A python handler that waits for [`LONG_SLEEP_S`], and responds with the id of its sandbox.
     LongSleeper,
 }
 

@@ -1,5 +1,5 @@
 //! The closed-loop load: a number of connections, each of which sends its next request after the
-//! answer to the last one.
+//! response to the last one.
 
 use std::time::Duration;
 
@@ -39,7 +39,7 @@ impl Round {
         })
     }
 
-    /// Joins several rounds of one kind: all requests, and the median of each measurement.
+    /// Merges several rounds of one kind: all requests, and the median of each measurement.
     pub(crate) fn of_all(mut rounds: Vec<Self>) -> anyhow::Result<Self> {
         let requests = rounds.iter().map(|round| round.requests).sum();
         rounds.sort_by(|a, b| a.rps.total_cmp(&b.rps));
@@ -153,7 +153,7 @@ pub(crate) async fn call(
     serde_json::from_slice(&answer.body).with_context(|| format!("reading {operation}'s answer"))
 }
 
-/// Waits for a condition that a benchmark needs before it begins.
+/// Waits for a condition that a benchmark needs before it starts.
 pub(crate) async fn until<F>(what: &str, mut condition: impl FnMut() -> F) -> anyhow::Result<()>
 where
     F: Future<Output = anyhow::Result<bool>>,

@@ -1,18 +1,20 @@
-//! `make bench`: the warm path beside a bare hyper echo, and the cold path beside a bare exec of
-//! the same program, in one run. The bench prints a table and writes JSON under `target/bench/`.
-//! The numbers are for reading. Only `overload` and `functions` fail, after the table, where a
-//! promise is broken.
+//! `make bench`: the warm path compared with a bare hyper echo, and the cold path compared with a
+//! bare exec of the same program, in one run. The bench prints a table and writes JSON under
+//! `target/bench/`. The numbers are informational. Only `overload` and `functions` fail, after the
+//! table, if a guaranteed limit is exceeded.
 //!
 //! - `bench warm`: the warm path alone;
-//! - `bench cold`: all measurements of starts, beside their references;
-//! - `bench cold rust python-hit`: these first answers alone;
+//! - `bench cold`: all measurements of starts, compared with their references;
+//! - `bench cold rust python-hit`: these first responses alone;
 //! - `bench events`: the cost of accepting event invocations;
-//! - `bench overload`: ten times the load that a cluster can serve, beside the load it can serve;
-//! - `bench sqs --peer NAME=URL`: sends and receives of SQS, beside those of other servers;
-//! - `bench rules`: the cost of an event on a bus with many rules, beside a bus with few;
-//! - `bench apis`: the cost of a request through an API, beside the cost of an invocation;
+//! - `bench overload`: ten times the load that a cluster can serve, compared with the load it can
+//!   serve;
+//! - `bench sqs --peer NAME=URL`: sends and receives of SQS, compared with those of other servers;
+//! - `bench rules`: the cost of an event on a bus with many rules, compared with a bus with few;
+//! - `bench apis`: the cost of a request through an API, compared with the cost of an invocation;
 //! - `bench metering`: the cost of an invocation with usage, metrics and logs, and without them;
-//! - `bench functions`: the cost of an invocation with many functions, beside the cost with one.
+//! - `bench functions`: the cost of an invocation with many functions, compared with the cost with
+//!   one.
 
 mod apis;
 mod cpu;
@@ -88,7 +90,7 @@ async fn bench() -> anyhow::Result<()> {
     )
 }
 
-/// Measures the warm path alone, to compare two builds by turns.
+/// Measures the warm path alone, to compare two builds in alternating runs.
 async fn warm_alone() -> anyhow::Result<()> {
     let dir = tempfile::tempdir().context("making a directory")?;
     let cluster = cluster(dir.path()).await?;
@@ -98,8 +100,8 @@ async fn warm_alone() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Starts a cluster with two gateways. So every node is a process of its own and its CPU time can
-/// be read. Only one gateway gets load.
+/// Starts a cluster with two gateways. So every node is a separate process and its CPU time can be
+/// read. Only one gateway gets load.
 async fn cluster(dir: &std::path::Path) -> anyhow::Result<Running> {
     let cluster = TestCluster::new(dir, 1, 1, 2).with(&["--memory-mib", warm::OFFERED_MIB]);
     cluster.start().await

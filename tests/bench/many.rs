@@ -15,14 +15,13 @@ use super::functions::{Kind, deploy, invoke_path};
 use super::load::now;
 use super::report::write_json;
 
-/// The numbers of functions. Each has a cluster of its own, so that none pays for another's
-/// functions.
+/// The numbers of functions. Each has its own cluster, so that none pays for another's functions.
 const COUNTS: [usize; 3] = [1, 100, 1_000];
 const EXPONENT: f64 = 1.1;
 const CONNECTIONS: usize = 8;
 const WARM_UP: Duration = Duration::from_secs(8);
 const SPAN: Duration = Duration::from_secs(10);
-/// The promised limit: the cost of an invocation with many functions, as a multiple of the cost
+/// The guaranteed limit: the cost of an invocation with many functions, as a multiple of the cost
 /// with one function.
 const RATIO_MAX: f64 = 1.5;
 /// The number of concurrent deployments and first invocations.
@@ -151,7 +150,7 @@ fn quotient(part: u64, of: usize) -> f64 {
 
 struct Load {
     requests: Vec<Vec<u8>>,
-    /// The sums of the shares up to each function. The last sum is 1.
+    /// The cumulative shares of the functions. The last one is 1.
     popularity: Vec<f64>,
 }
 

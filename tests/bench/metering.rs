@@ -1,4 +1,4 @@
-//! The cost of a warm invocation with usage, metrics and logs, beside its cost without them.
+//! The cost of a warm invocation with usage, metrics and logs, compared with its cost without them.
 
 use std::path::Path;
 

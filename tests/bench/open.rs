@@ -1,5 +1,5 @@
-//! The open-loop load: requests leave at their times without waiting for the answers to earlier
-//! ones, as from many clients.
+//! The open-loop load: requests are sent at their scheduled times without waiting for the responses
+//! to earlier ones, as from many clients.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -10,11 +10,11 @@ use tokio::task::JoinSet;
 
 use super::load::now;
 
-/// The highest number of requests in flight. With more, a client would run out of sockets and the
+/// The maximum number of requests in flight. With more, a client would run out of sockets and the
 /// bench would measure itself.
 const IN_FLIGHT_MAX: usize = 8_000;
 
-/// One request: its time since the beginning, and its outcome.
+/// One request: its time since the start, and its outcome.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Sent {
     pub(crate) at: Duration,
@@ -31,7 +31,7 @@ pub(crate) enum Outcome {
     Throttled,
     /// Another status.
     Failed,
-    /// No answer within the deadline, so the client closed the connection.
+    /// No response within the deadline, so the client closed the connection.
     Late,
     /// The request was not sent, as too many were in flight.
     NotSent,
@@ -39,7 +39,7 @@ pub(crate) enum Outcome {
 
 type Idle = Arc<Mutex<Vec<Connection>>>;
 
-/// Sends `rate` requests a second for `span`. Each request is given up after `deadline`.
+/// Sends `rate` requests a second for `span`. Each request times out after `deadline`.
 pub(crate) async fn drive(
     addr: &str,
     request: &[u8],

@@ -1,6 +1,6 @@
-//! The overload test: ten times the load that a cluster can serve, for a minute, beside the load
-//! that it can serve in the same run. The test measures how much of the load is still served, and
-//! how soon the cluster recovers.
+//! The overload test: ten times the load that a cluster can serve, for a minute, compared with the
+//! load that it can serve in the same run. The test measures how much of the load is still served,
+//! and how soon the cluster recovers.
 
 use std::time::Duration;
 
@@ -23,13 +23,13 @@ const BURST: Duration = Duration::from_secs(60);
 /// The load after the burst, as a share of the capacity.
 const AFTER_SHARE: f64 = 0.8;
 const AFTER: Duration = Duration::from_secs(10);
-/// The client's timeout. Only answers before it count.
+/// The client's timeout. Only responses before it count.
 const DEADLINE: Duration = Duration::from_secs(2);
-/// The highest latency of a recovered cluster, in milliseconds. A recovered cluster gives only good
-/// answers.
+/// The maximum latency of a recovered cluster, in milliseconds. A recovered cluster returns only
+/// successful responses.
 const WELL_MS: u128 = 400;
 
-/// The promised limits: the share of the capacity that is served during the burst, and the time
+/// The guaranteed limits: the share of the capacity that is served during the burst, and the time
 /// until the cluster has recovered.
 const GOODPUT_SHARE: f64 = 0.9;
 const RECOVERED_MS: u128 = 2_000;
@@ -58,7 +58,7 @@ struct Capacity {
     p50_ms: f64,
 }
 
-/// The numbers of requests without a good answer in the burst.
+/// The numbers of requests without a successful response in the burst.
 #[derive(Clone, Debug, Serialize)]
 struct Bad {
     throttled: usize,
@@ -117,14 +117,14 @@ async fn measure(cluster: &Running) -> anyhow::Result<Overload> {
     let request = signed(&cluster.ready, "POST", &invoke_path("over"), b"{}")?;
     let addr = &cluster.ready.endpoint;
     eprintln!("capacity: {SANDBOXES} connections");
-    // All sandboxes are made before the measurement.
+    // All sandboxes are created before the measurement.
     load::drive(addr, &[&request], SANDBOXES, Duration::from_secs(6)).await?;
     let capacity = load::drive(addr, &[&request], SANDBOXES, Duration::from_secs(10)).await?;
     let offered = capacity.rps * FACTOR;
     eprintln!("burst: {offered:.0} requests a second");
     let after = async {
-        // The burst ends when its last request leaves, and not at the last answer or timeout. The
-        // requests that still wait then are part of the load to recover from.
+        // The burst ends when its last request is sent, and not at the last response or timeout.
+        // The requests still waiting then are part of the load to recover from.
         tokio::time::sleep(BURST).await;
         let request = signed(&cluster.ready, "POST", &invoke_path("over"), b"{}")?;
         drive(addr, &request, capacity.rps * AFTER_SHARE, AFTER, DEADLINE).await
@@ -160,7 +160,7 @@ async fn measure(cluster: &Running) -> anyhow::Result<Overload> {
     })
 }
 
-/// Returns the good answers of each second. The time of the answer counts for goodput.
+/// Returns the successful responses in each second. Goodput is counted by response time.
 fn by_second(sent: &[Sent]) -> Vec<usize> {
     let mut seconds = vec![0; usize::try_from(BURST.as_secs()).unwrap_or(0)];
     for sent in sent.iter().filter(|s| s.outcome == Outcome::Good) {
@@ -172,8 +172,8 @@ fn by_second(sent: &[Sent]) -> Vec<usize> {
     seconds
 }
 
-/// Returns the milliseconds after which every request had a good answer. `None` if the last request
-/// had none.
+/// Returns the milliseconds after which every request had a successful response. `None` if the last
+/// request had none.
 fn recovered(after: &[Sent]) -> Option<u128> {
     let is_well = |s: &Sent| s.outcome == Outcome::Good && s.took.as_millis() <= WELL_MS;
     match after.iter().rposition(|sent| !is_well(sent)) {

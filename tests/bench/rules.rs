@@ -1,5 +1,6 @@
-//! The cost of an event on a bus with 10,000 rules, beside a bus with 10. The event matches one rule
-//! of each bus. The rules have no targets, so that the search for them is all that differs.
+//! The cost of an event on a bus with 10,000 rules, compared with a bus with 10. The event matches
+//! one rule of each bus. The rules have no targets, so that the search for them is all that
+//! differs.
 
 use anyhow::{Context as _, ensure};
 use futures::{StreamExt as _, TryStreamExt as _};
@@ -12,7 +13,7 @@ use super::turns;
 
 /// The buses with the numbers of their rules.
 const BUSES: [(&str, usize); 2] = [("10 rules", 10), ("10,000 rules", 10_000)];
-/// The number of rules that are made at the same time.
+/// The number of rules that are created concurrently.
 const AT_A_TIME: usize = 16;
 
 pub(crate) async fn bench() -> anyhow::Result<()> {

@@ -43,7 +43,7 @@ pub(crate) async fn bench(arguments: impl Iterator<Item = String>) -> anyhow::Re
         servers.push((name.to_owned(), cluster.ready.clone()));
         clusters.push(cluster);
     }
-    // The peers check no keys.
+    // The peers do not check credentials.
     let keys = servers[0].1.clone();
     for (name, endpoint) in peers {
         let keys = keys.clone();
@@ -109,7 +109,7 @@ async fn measure(server: &Ready, connections: usize) -> anyhow::Result<(Round, R
     let (mut rate, mut latencies) = (0.0, Vec::new());
     for consumer in consumers {
         let own = consumer.await.context("a consumer")??;
-        // A consumer of an empty queue has ended early.
+        // A consumer of an empty queue has stopped early.
         let busy_us = own.iter().sum::<u64>().max(1);
         rate += own.len() as f64 * 1e6 / busy_us as f64;
         latencies.extend(own);

@@ -1,4 +1,5 @@
-//! The cost of requests that take turns: the CPU time of the platform, and the latency.
+//! The cost of requests measured in alternating rounds: the CPU time of the platform, and the
+//! latency.
 
 use std::time::Duration;
 
@@ -12,10 +13,10 @@ const CONNECTIONS: usize = 8;
 /// is compared with its neighbour.
 const ROUNDS: usize = 61;
 const ROUND: Duration = Duration::from_millis(500);
-/// The time after a round that counts for it. Logs and usage are written in this time.
+/// The time after a round that is attributed to it. Logs and usage are written in this time.
 const AFTER: Duration = Duration::from_millis(100);
 
-/// Drives a cluster with each request by turns, and prints their costs beside those of the first.
+/// Drives a cluster with each request in turn, and prints their costs next to those of the first.
 pub(crate) async fn compare(cluster: &Running, requests: &[(&str, Vec<u8>)]) -> anyhow::Result<()> {
     let requests = requests.iter();
     let requests = requests.map(|(name, request)| (*name, cluster, request.as_slice()));

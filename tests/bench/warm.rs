@@ -22,11 +22,11 @@ const MEMORY_MIB: u32 = 1_769;
 /// part of it.
 pub(crate) const OFFERED_MIB: &str = "262144";
 /// The number of rounds. The loads and the echo server take turns, so that noise on the machine
-/// meets all of them.
+/// affects all of them.
 const ROUNDS: usize = 5;
 const ROUND: Duration = Duration::from_millis(800);
 
-/// The results for one number of connections: Hearth and the echo server, by turns.
+/// The results for one number of connections: Hearth and the echo server, in alternating rounds.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Warm {
     pub(crate) function: &'static str,

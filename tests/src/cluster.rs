@@ -1,4 +1,4 @@
-//! A real cluster: `hearth up` as a child process, which ends when the value is dropped.
+//! A real cluster: `hearth up` as a child process, which is terminated when the value is dropped.
 
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -8,7 +8,7 @@ use anyhow::{Context as _, bail};
 use hearth_node::Seams;
 use serde::Deserialize;
 
-/// The longest time until a cluster answers, in milliseconds.
+/// The maximum time until a cluster responds, in milliseconds.
 const READY_MS: u64 = 90_000;
 
 /// The content of `--ready-file`.
@@ -45,14 +45,14 @@ pub struct ReadyNode {
     pub admin_addr: String,
 }
 
-/// Shape and place of a cluster.
+/// The size and data directory of a cluster.
 #[derive(Clone, Debug)]
 pub struct TestCluster {
     data_dir: PathBuf,
     command: Vec<String>,
 }
 
-/// A running cluster. Dropping the value ends every process of the cluster.
+/// A running cluster. Dropping the value terminates every process of the cluster.
 #[derive(Debug)]
 pub struct Running {
     child: Child,
@@ -105,7 +105,7 @@ impl TestCluster {
         self
     }
 
-    /// Starts the cluster and waits until it answers.
+    /// Starts the cluster and waits until it responds.
     pub async fn start(&self) -> anyhow::Result<Running> {
         let hearth = build_dir()?.join("hearth");
         if !hearth.exists() {
@@ -153,7 +153,7 @@ impl TestCluster {
     }
 }
 
-/// A guard that ends the child if the start is given up.
+/// A guard that terminates the child if the start is abandoned.
 struct Starting(Option<Child>);
 
 impl Starting {
@@ -190,7 +190,7 @@ impl Drop for Running {
     }
 }
 
-/// Ends `hearth up` and all its nodes with SIGTERM. `hearth up` limits the time of its end itself.
+/// Terminates `hearth up` and all its nodes with SIGTERM. `hearth up` limits its own shutdown time.
 fn end(child: &mut Child) {
     if let Ok(pid) = i32::try_from(child.id()) {
         let _ = nix::sys::signal::kill(

@@ -101,7 +101,7 @@ fn sign_head(
     );
     for (name, value) in &parts.headers {
         let name = match name.as_str() {
-            // ElasticMQ knows this header by these letters alone.
+            // ElasticMQ recognizes this header only with this capitalization.
             "x-amz-target" => "X-Amz-Target",
             name => name,
         };
@@ -123,14 +123,14 @@ pub struct Connection {
     buffer: Vec<u8>,
 }
 
-/// An answer.
+/// A response.
 #[derive(Clone, Debug)]
 pub struct Answer {
     /// HTTP status.
     pub status: u16,
     /// The body.
     pub body: Vec<u8>,
-    /// The head of the answer, unchanged.
+    /// The response head, unchanged.
     pub head: String,
 }
 
@@ -148,7 +148,7 @@ impl Connection {
         })
     }
 
-    /// Sends a request and reads its answer. The answer must have `content-length`.
+    /// Sends a request and reads its response. The response must have `content-length`.
     pub async fn send(&mut self, request: &[u8]) -> anyhow::Result<Answer> {
         self.stream.write_all(request).await.context("sending")?;
         self.buffer.clear();

@@ -1,5 +1,5 @@
 //! The shared parts of cluster tests and benchmarks: a real cluster of real processes, and signed
-//! requests to it. No test is here.
+//! requests to it. This crate has no tests.
 
 pub mod cluster;
 pub mod http;

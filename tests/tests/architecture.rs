@@ -37,8 +37,8 @@ mod architecture {
     /// cluster.
     const SERVICE_MAY_DEPEND_ON: &str = "core aws-protocol kit";
 
-    /// The services that may depend on more: those whose data is at the workers, those that seal
-    /// secrets, KMS and Cognito, which make keys on threads that may block, the two versions of API
+    /// The services that may depend on more: those whose data is on the workers, those that encrypt
+    /// secrets, KMS and Cognito, which generate keys on blocking threads, the two versions of API
     /// Gateway, and pipes, whose targets are those of buses.
     const MAY_ALSO: &[(&str, &str)] = &[
         ("services/apigateway", "apigateway-shared"),
@@ -126,7 +126,7 @@ mod architecture {
     }
 
     /// Returns the part of a file before its tests, without comments. Tests in a separate file have
-    /// only their `mod` line here, and the code goes on after that line.
+    /// only their `mod` line here, and the code continues after that line.
     fn code(text: &str) -> impl Iterator<Item = (usize, &str)> {
         let mut following = text.lines().skip(1);
         text.lines()
@@ -238,9 +238,9 @@ mod architecture {
     #[test]
     fn the_replicated_state_imports_only_std_serde_and_core() {
         let mut files = sources("controller/src/state");
-        // These files are compiled for tests alone.
+        // These files are compiled only for tests.
         files.retain(|path, _| !path.ends_with("/tests.rs") && !path.ends_with("/properties.rs"));
-        // A path may begin with a module of the folder.
+        // A path may start with a module of the folder.
         let is_own = |path: &str| {
             path.split_once("::").is_some_and(|(module, _)| {
                 let (file, folder) = (format!("/{module}.rs"), format!("/{module}/"));
@@ -322,8 +322,8 @@ mod architecture {
 
     #[test]
     fn nothing_is_left_open_and_lints_are_expected_not_allowed() {
-        // The first file has the words that it looks for. The second file has the code that prost
-        // generates.
+        // The first file contains the words that it searches for. The second file has the code that
+        // prost generates.
         let exempt = ["tests/tests/architecture.rs", "proto/src/lib.rs"];
         let files: BTreeMap<_, _> = all_sources()
             .into_iter()
@@ -420,7 +420,7 @@ mod architecture {
         })
     }
 
-    /// Returns the anchors of the headings, as GitHub makes them.
+    /// Returns the anchors of the headings, as GitHub generates them.
     fn anchors(text: &str) -> BTreeSet<String> {
         let mut anchors = BTreeSet::new();
         for heading in prose(text).filter(|line| line.starts_with('#')) {

@@ -1,4 +1,5 @@
-//! Services get the permissions for their calls only in the ways of `crates/kit/src/principals.rs`.
+//! Services get the permissions for their calls only through the mechanisms in
+//! `crates/kit/src/principals.rs`.
 
 #[cfg(test)]
 mod identities {

@@ -60,7 +60,7 @@ mod types {
         for entry in std::fs::read_dir(dir).unwrap() {
             let path = entry.unwrap().path();
             if path.is_dir() {
-                // A crate within a crate has a count of its own.
+                // A crate within a crate is counted separately.
                 if !path.join("Cargo.toml").exists() && !path.ends_with("target") {
                     count(&path, larger);
                 }

@@ -1,5 +1,6 @@
-//! Tests of a worker with two simulated controllers over real gRPC. One does not lead and names the
-//! leader. The leader registers, grants, shrinks and prepares. Both serve the catalog and code.
+//! Tests of a worker with two simulated controllers over real gRPC. One is a follower that
+//! redirects to the leader. The leader registers the worker, grants and shrinks permits, and
+//! prepares code. Both serve the catalog and code.
 
 use std::pin::Pin;
 use std::sync::Mutex;
@@ -26,14 +27,14 @@ type Orders = mpsc::Sender<Result<pb::WorkerOrder, Status>>;
 
 type Out<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
-/// A controller that the test plays.
+/// A controller simulated by the test.
 #[derive(Debug, Clone)]
 struct Played {
-    /// The address of the leader. Empty if this controller leads.
+    /// The address of the leader. Empty if this controller is the leader.
     leader_addr: String,
     function: bytes::Bytes,
     package: Vec<u8>,
-    /// The reports that the leader gets.
+    /// The reports that the leader receives.
     heard: mpsc::Sender<Report>,
     /// The channel for the leader's orders, from the test.
     say: Arc<Mutex<Option<Orders>>>,
@@ -69,7 +70,8 @@ impl WorkerRegistry for Played {
         let orders = ReceiverStream::new(orders);
         let orders = futures::StreamExt::take_until(orders, over.clone().cancelled_owned());
         tokio::spawn(async move {
-            // The leader closes its orders when the worker closes its reports, as a real one does.
+            // Like a real leader, this one closes its order stream when the worker closes its
+            // report stream.
             let _over = over.drop_guard();
             while let Ok(Some(report)) = reports.message().await {
                 let report = report.report.unwrap();
@@ -116,7 +118,7 @@ impl CatalogApi for Played {
         Err(Status::unimplemented(""))
     }
 
-    /// Returns a rule that keeps everything for a week and deletes all earlier events.
+    /// Returns a rule that retains everything for a week and deletes all earlier events.
     async fn log_groups(
         &self,
         request: Request<pb::LogGroupsRequest>,
@@ -236,7 +238,7 @@ impl Leader {
     }
 }
 
-/// Returns a worker that knows only the controller that does not lead, and the leader.
+/// Returns a worker that knows only the follower controller, and the leader.
 async fn worker_and_leader(dir: &std::path::Path) -> (Worker, Leader, VersionKey) {
     fake_runtimes(&dir.join("runtimes"));
     let package = zip_of(&[("app.py", b"print('hello')")]);
@@ -365,7 +367,7 @@ async fn a_replaced_worker_restarts_unless_another_one_has_its_id() {
         };
         leader.send(Order::Renewal(over)).await;
         if has_successor {
-            // The session's task, which was the last to report health, has ended.
+            // The session's task, which was the last to report health, has exited.
             leader.say.closed().await;
             let failed = futures::FutureExt::now_or_never(worker.failed());
             assert_eq!(failed, None);
@@ -415,7 +417,7 @@ async fn rules_of_log_groups_are_the_controllers() {
     store.append(&account, &group, &"s".parse().unwrap(), &[event]);
     store.flushed().await;
     assert_eq!(store.groups_begun(), begun + 1);
-    // The worker asks within a second, and then deletes the events here.
+    // The worker sends its query within a second, and then deletes the events here.
     let deleted = async {
         while !store.groups_all().is_empty() {
             tokio::task::yield_now().await;

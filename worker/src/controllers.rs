@@ -7,14 +7,15 @@ use std::sync::{Arc, Mutex, PoisonError};
 use hearth_node::Seams;
 use hearth_node::grpc::{ChannelError, ChannelOptions, ClusterChannel, ClusterIdentity, channel};
 
-/// The most channels that are kept. Their addresses come from the options and from hints about the
-/// leader.
+/// The maximum number of cached channels. Their addresses come from the options and from leader
+/// hints.
 const CHANNELS_MAX: usize = 64;
 
-/// The most controllers learned from the catalog. A cluster has at most five, and some learners.
+/// The maximum number of controllers learned from the catalog. A cluster has at most five, plus
+/// some learners.
 const LEARNED_MAX: usize = 16;
 
-/// A clonable handle of the known controllers.
+/// A cloneable handle to the known controllers.
 #[derive(Debug, Clone)]
 pub(crate) struct Controllers {
     addrs: Arc<Vec<String>>,
@@ -43,8 +44,8 @@ impl Controllers {
         }
     }
 
-    /// Replaces the learned addresses with those from the catalog. The addresses of the options
-    /// always stay.
+    /// Replaces the learned addresses with those from the catalog. The configured addresses always
+    /// stay.
     pub(crate) fn learn(&self, addrs: Vec<String>) {
         let mut learned = self.learned.lock().unwrap_or_else(PoisonError::into_inner);
         *learned = addrs;
@@ -52,7 +53,7 @@ impl Controllers {
         learned.truncate(LEARNED_MAX);
     }
 
-    /// Returns all addresses, from a random one on.
+    /// Returns all addresses, starting at a random one.
     pub(crate) fn in_random_order(&self, seams: &Seams) -> Vec<String> {
         let mut addrs = self.addrs.as_ref().clone();
         let learned = self.learned.lock().unwrap_or_else(PoisonError::into_inner);
@@ -66,7 +67,7 @@ impl Controllers {
         addrs
     }
 
-    /// Returns the channel to a controller. It is made once.
+    /// Returns the channel to a controller. It is created once.
     pub(crate) fn channel(&self, addr: &str) -> Result<ClusterChannel, ChannelError> {
         let mut channels = self.channels.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(channel) = channels.get(addr) {

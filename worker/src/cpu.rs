@@ -1,9 +1,9 @@
-//! The saturation of the machine's CPUs. On saturated CPUs a new sandbox only slows down the others.
-//! Gateways decide with `is_served_soon` in `crates/routing/src/rules/queue.rs`.
+//! CPU saturation detection. On saturated CPUs a new sandbox only slows down the others. Gateways
+//! decide with `is_served_soon` in `crates/routing/src/rules/queue.rs`.
 
 use std::sync::{Mutex, PoisonError};
 
-/// A test for saturation. The kernel counts idle time in steps of 10 ms.
+/// A saturation threshold. The kernel counts idle time in steps of 10 ms.
 struct Test {
     /// Shortest time since the last reading, microseconds.
     after_us: u64,
@@ -11,14 +11,15 @@ struct Test {
     idle_percent: u64,
 }
 
-/// The test for the start of saturation is quick, because a burst starts many sandboxes meanwhile.
+/// The onset of saturation is detected quickly, because a burst starts many sandboxes in the
+/// meantime.
 const BEGINS: Test = Test {
     after_us: 40_000,
     idle_percent: 15,
 };
 
-/// The test for its end has a margin. Gateways send less to saturated CPUs, and this alone leaves
-/// them idle for up to a fifth of the time.
+/// The threshold for leaving saturation has a margin. Gateways send less to saturated CPUs, and
+/// this alone leaves them idle for up to a fifth of the time.
 const GOES_ON: Test = Test {
     after_us: 100_000,
     idle_percent: 30,
@@ -48,7 +49,7 @@ impl Cpus {
     }
 
     /// Returns the number of CPUs if they were saturated at the last reading, or else 0. `idle_us`
-    /// reads the idle time of all CPUs together since the machine started.
+    /// reads the idle time summed over all CPUs since boot.
     pub(crate) fn saturated(&self, now_us: u64, idle_us: impl FnOnce() -> Option<u64>) -> u32 {
         let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
         let passed_us = now_us.saturating_sub(last.at_us);

@@ -1,6 +1,6 @@
-//! The check of the disk with the worker's data directory. When the disk stalls, gateways get a
-//! report: all new starts then hang, while heartbeats and warm sandboxes go on.
-//! `stalled` in `crates/routing/src/rules/placement.rs` has the gateways' reaction.
+//! Health check of the disk that holds the worker's data directory. When the disk stalls, gateways
+//! get a report: all new starts then hang, while heartbeats and warm sandboxes continue. `stalled`
+//! in `crates/routing/src/rules/placement.rs` has the gateways' reaction.
 
 use std::fs::File;
 use std::io::{self, Write as _};
@@ -15,28 +15,29 @@ use tracing::{info, warn};
 
 use crate::pool::Engine;
 
-/// The file that is written again and again in the data directory.
+/// The file that is written repeatedly in the data directory.
 const FILE: &str = "disk-watch";
 
-/// The time after which a write means that the disk stalls. The pause between two writes is half of
-/// it. The value is Hearth's own. With it, gateways know of a stall within two seconds, and a disk
-/// that is only busy answers sooner.
+/// The write latency above which the disk counts as stalled. The pause between two writes is half
+/// of it. The value is Hearth-specific. With it, gateways learn of a stall within two seconds, and
+/// a disk that is only busy responds sooner.
 const ROUND: Duration = Duration::from_secs(1);
 
 /// The number of additional rounds for a write while images are unpacked. The write then waits for
-/// gigabytes that the worker itself is writing. The value is Hearth's own. With it, a stall is
+/// gigabytes that the worker itself is writing. The value is Hearth-specific. With it, a stall is
 /// still reported before invocations have waited too long.
 const UNPACKING_ROUNDS: u32 = 20;
 
 /// The number of quick rounds in a row after which the disk counts as healthy again.
 const QUICK_ROUNDS: u32 = 3;
 
-/// Checks the disk until the worker ends.
+/// Checks the disk until the worker exits.
 pub(crate) async fn watch(engine: Arc<Engine>, data_dir: PathBuf, token: CancellationToken) {
     let file = data_dir.join(FILE);
     let write_one = || {
         let file = file.clone();
-        // A failed write is an answer too. The code that needs the file system reports the error.
+        // A failed write also shows that the disk responds. The code that needs the file system
+        // reports the error.
         blocking::run(move || write(&file))
     };
     let is_unpacking = || engine.sources.code.is_unpacking_images();
@@ -52,8 +53,8 @@ fn write(file: &Path) -> io::Result<()> {
     file.sync_all()
 }
 
-/// Writes again and again, one write at a time. Reports a stall when a write takes longer than
-/// `round`, and later the end of the stall.
+/// Writes repeatedly, one write at a time. Reports a stall when a write takes longer than `round`,
+/// and later the end of the stall.
 async fn repeat<W: Future>(
     round: Duration,
     mut write_one: impl FnMut() -> W,
@@ -88,7 +89,7 @@ async fn repeat<W: Future>(
 }
 
 impl Engine {
-    /// Notes whether the disk stalls. The gateways learn of it at once.
+    /// Records whether the disk is stalled. The gateways are notified immediately.
     pub(crate) fn on_disk(&self, stalls: bool) {
         self.condition.disk_stalls.store(stalls, Ordering::Release);
         self.metrics.disk_stalls.set(i64::from(stalls));

@@ -36,6 +36,6 @@ pub use options::{
     EndpointUrl, LogsOptions, MetricsOptions, NetworkMode, NetworkOptions, Options, OptionsError,
     PoolsOptions, usable_memory_mib,
 };
-/// The longest shutdown phase of a sandbox, microseconds.
+/// The maximum duration of a sandbox's shutdown phase, in microseconds.
 pub use rules::extensions::shutdown::LONGEST_US as SHUTDOWN_LONGEST_US;
 pub use worker::{StartError, Worker, start};

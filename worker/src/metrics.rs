@@ -39,7 +39,7 @@ pub(crate) struct EndedLabel {
     outcome: Ended,
 }
 
-/// An item of the bill.
+/// A billing item, as a label.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub(crate) struct ItemLabel {
     service: &'static str,
@@ -61,7 +61,7 @@ pub(crate) struct WorkerMetrics {
     usage: Family<ItemLabel, Counter>,
 }
 
-/// The durations of the parts of an invocation.
+/// The durations of the phases of an invocation.
 #[derive(Debug, Clone)]
 pub(crate) struct Times {
     pub(crate) init: Histogram,
@@ -148,7 +148,7 @@ impl WorkerMetrics {
         }
     }
 
-    /// Adds usage that accounts pay for.
+    /// Adds billable usage.
     pub(crate) fn used(&self, counted: BTreeMap<Item, u64>) {
         for (item, amount) in counted {
             let label = ItemLabel {

@@ -34,15 +34,15 @@ pub use pools::PoolsOptions;
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Options {
-    /// The number of this node. It must be unique in the cluster, and never be used again with
-    /// another data directory. Default 1.
+    /// The id of this node. It must be unique in the cluster, and never be reused with another data
+    /// directory. Default 1.
     pub node_id: u64,
     /// The id of the cluster. No default.
     pub cluster_id: String,
     /// The address on which gateways connect. Port 0 selects a free port. Default `127.0.0.1:9120`.
     pub listen: String,
-    /// The address that gateways get. Default: the address of `listen`. If that means every address
-    /// of the host, it is the address with which this node reaches the controllers.
+    /// The address advertised to gateways. Default: the address of `listen`. If that is a wildcard
+    /// address, it is the address with which this node reaches the controllers.
     pub advertise: Option<String>,
     /// The address of `/metrics`, `/healthz` and `/readyz`. Default `127.0.0.1:9121`.
     pub admin_listen: String,
@@ -61,31 +61,31 @@ pub struct Options {
     /// The idle time after which a sandbox is stopped. It can be stopped sooner if the function's
     /// history suggests it. Default 10m.
     pub idle_timeout: HumanDuration,
-    /// The most sandboxes that start at a time. Default: two for each CPU.
+    /// The maximum number of concurrent sandbox starts. Default: two for each CPU.
     pub max_cold_starts: Option<u32>,
-    /// The longest init phase. One that takes longer is run again within the first invocation.
-    /// Default 10s, as AWS. For provisioned concurrency it is 130s or the function's timeout, if
+    /// The init phase timeout. One that takes longer is run again within the first invocation.
+    /// Default 10s, as on AWS. For provisioned concurrency it is 130s or the function's timeout, if
     /// that is longer.
     pub init_timeout: HumanDuration,
-    /// The time that a sandbox waits for an event before it is frozen. AWS freezes it at once.
+    /// The time that a sandbox waits for an event before it is frozen. AWS freezes it immediately.
     /// Default 50ms.
     pub freeze_after: HumanDuration,
-    /// Whether the worker runs on a host without cgroups. The limits of memory and CPU are not
-    /// enforced there, so this is for development. Default false.
+    /// Whether the worker runs on a host without cgroups. Memory and CPU limits are not enforced
+    /// there, so this is for development. Default false.
     pub allow_no_cgroups: bool,
     /// The value of `AWS_REGION` in functions. Default `us-east-1`.
     pub region: String,
     /// The time without a controller after which reserved concurrency is not served. It must be the
     /// same on all nodes. Default 30s.
     pub lease: HumanDuration,
-    /// The time that running invocations have to end when the worker stops. Default 30s.
+    /// The time that running invocations have to complete when the worker stops. Default 30s.
     pub drain_timeout: HumanDuration,
     /// The labels by which capacity providers select workers. Default none. The worker adds
     /// `architecture`.
     pub labels: BTreeMap<String, String>,
     /// The sandbox driver for functions without the tag `hearth:sandbox`. Default `native`.
     pub sandbox: String,
-    /// The OCI runtimes that can make sandboxes too, by their names in the tag. Default none.
+    /// The OCI runtimes that can create sandboxes too, by their names in the tag. Default none.
     pub oci: BTreeMap<String, OciConfig>,
     /// The sandboxes that are prepared for cold starts.
     pub pools: PoolsOptions,
@@ -275,10 +275,10 @@ log_filter = "info"
     );
 }
 
-/// The reason why options were refused.
+/// The reason why options were rejected.
 #[derive(Debug, thiserror::Error)]
 pub enum OptionsError {
-    /// A value breaks a rule.
+    /// A value violates a rule.
     #[error("option `{option}` {rule}")]
     Value {
         /// The option's name.
@@ -330,7 +330,7 @@ impl Options {
         }
     }
 
-    /// Returns the operator's labels, and the instruction set in AWS's words.
+    /// Returns the operator's labels, and the instruction set as AWS names it.
     pub(crate) fn all_labels(&self) -> Labels {
         let architecture = match std::env::consts::ARCH {
             "aarch64" => "arm64",
@@ -349,8 +349,8 @@ impl Options {
     }
 }
 
-/// The files with the memory limit below the root of the control groups, for versions 2 and 1. In a
-/// container with its own groups this is the container's limit. A host's root has none.
+/// The files with the memory limit under the cgroup root, for cgroup v2 and v1. In a container with
+/// its own cgroups this is the container's limit. A host's root has none.
 const GROUP_LIMITS: [&str; 2] = [
     "/sys/fs/cgroup/memory.max",
     "/sys/fs/cgroup/memory/memory.limit_in_bytes",
@@ -364,7 +364,7 @@ pub fn usable_memory_mib() -> u64 {
     within_limits(host_memory_mib(), &limits)
 }
 
-/// Returns the smallest of the memory and the limits. `max` is no limit, and version 1 writes a
+/// Returns the smallest of the memory and the limits. `max` means no limit, and cgroup v1 writes a
 /// number beyond any memory.
 fn within_limits(host_mib: u64, limits: &[String]) -> u64 {
     let bytes = limits.iter().filter_map(|l| l.trim().parse::<u64>().ok());

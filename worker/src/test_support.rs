@@ -17,7 +17,7 @@ use hearth_oci_registry::{Image, RegistryError};
 
 pub(crate) const ACCOUNT: &str = "123456789012";
 
-/// A registry that never answers. It is also the content of an archive that never arrives.
+/// A registry that never responds. It is also the content of an archive that never arrives.
 const SILENT: &str = "silent.example.com";
 
 /// Returns a zip archive of these files.
@@ -166,7 +166,7 @@ pub(crate) fn function(name: &str, version: FunctionVersion) -> Function {
     }
 }
 
-/// Makes a directory with the pack `fake`. The fake driver's script plays its program.
+/// Creates a directory with the pack `fake`. The fake driver's script simulates its program.
 pub(crate) fn fake_runtimes(dir: &Path) {
     let pack = dir.join("fake");
     std::fs::create_dir_all(pack.join("root/var/task")).unwrap();
@@ -180,7 +180,7 @@ pub(crate) struct Client {
     sender: hyper::client::conn::http1::SendRequest<http_body_util::Full<bytes::Bytes>>,
 }
 
-/// An answer of the Runtime API.
+/// A response from the Runtime API.
 #[derive(Debug)]
 pub(crate) struct Answer {
     pub(crate) status: u16,

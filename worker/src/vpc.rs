@@ -1,9 +1,9 @@
-//! The network interfaces of this worker in private networks, and the addresses that sandboxes have
-//! of them (docs/internals/adr/0039).
+//! The network interfaces of this worker in private networks, and the addresses that sandboxes
+//! lease from them (docs/internals/adr/0039).
 //!
 //! The controllers assign an interface. A sandbox takes one of its addresses without asking them.
-//! The worker asks for the firewalls once a second, and keeps the last ones while no controller
-//! answers.
+//! The worker requests the firewalls once a second, and keeps the last ones while no controller
+//! responds.
 
 use std::collections::VecDeque;
 use std::net::Ipv4Addr;
@@ -30,11 +30,12 @@ use crate::sandbox::private::{PrivateInterface, SandboxNetwork};
 
 /// The time between two requests for the firewalls.
 const ASK_EVERY: Duration = Duration::from_secs(1);
-/// The longest wait for one controller.
+/// The maximum wait for one controller.
 const DEADLINE: Duration = Duration::from_secs(2);
-/// The largest answer, in bytes. It has the firewalls of all interfaces.
+/// The maximum response size, in bytes. It has the firewalls of all interfaces.
 const ANSWER_MAX: usize = 64 << 20;
-/// The longest wait of a sandbox for a new interface. A leader may have to be elected first.
+/// The maximum time that a sandbox waits for a new interface. A leader may have to be elected
+/// first.
 const OPEN_LIMIT: Duration = Duration::from_secs(8);
 /// The time for which an interface without sandboxes stays, if its last function still exists.
 const IDLE_MS: u64 = 5 * 60_000;
@@ -48,15 +49,15 @@ pub(crate) struct Interfaces {
     controllers: Controllers,
     seams: Seams,
     open: Mutex<Vec<Arc<Open>>>,
-    /// The lock is held during each request to the controllers, and until its answer is applied.
+    /// The lock is held during each request to the controllers, and until its response is applied.
     agreed: tokio::sync::Mutex<Agreed>,
 }
 
-/// The worker's knowledge of the controllers' state.
+/// The worker's view of the controllers' state.
 #[derive(Debug, Default)]
 struct Agreed {
     /// Whether the controllers are known to have no interfaces of this worker but the open ones. An
-    /// earlier incarnation, or a request without an answer, may have left some.
+    /// earlier incarnation, or a request without a response, may have left some.
     is_exact: bool,
     /// The interfaces that the controllers have and that are not open.
     unused: Vec<(AccountId, String)>,
@@ -152,7 +153,7 @@ impl Interfaces {
     /// Returns an address for a sandbox. Opens an interface if none has a free address.
     ///
     /// # Errors
-    /// The text for callers of the function.
+    /// The error message for callers of the function.
     pub(crate) async fn lease(
         &self,
         key: &VersionKey,
@@ -255,7 +256,7 @@ impl Interfaces {
         agreed.unused.len() > before
     }
 
-    /// Makes the kernel's state that of an answer.
+    /// Updates the kernel's state to match a response.
     async fn apply(&self, agreed: &mut Agreed, reply: InterfacesReply) {
         let mut assigned = reply.interfaces;
         let all = lock(&self.open).clone();
@@ -282,7 +283,7 @@ impl Interfaces {
         agreed.unused = unused.map(|one| (one.account, one.interface.id)).collect();
     }
 
-    /// Asks any controller. The request also closes the unused interfaces.
+    /// Queries any controller. The request also closes the unused interfaces.
     async fn ask(
         &self,
         agreed: &mut Agreed,
@@ -320,7 +321,7 @@ impl Interfaces {
         }
         match self.ask(&mut agreed, None).await {
             Ok(reply) => self.apply(&mut agreed, reply).await,
-            // The session reports controllers that are away.
+            // The session reports unreachable controllers.
             Err(status) if matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded) => {
                 debug!(error = status.message(), "firewalls cannot be read");
             }
@@ -344,7 +345,7 @@ impl Interfaces {
         };
         ended.run_until_cancelled(following).await;
         if !lock(&self.open).is_empty() {
-            // The next incarnation closes the interfaces if no controller answers now.
+            // The next incarnation closes the interfaces if no controller responds now.
             let _ = tokio::time::timeout(DEADLINE, self.tend(|_| true)).await;
         }
     }

@@ -52,10 +52,10 @@ use crate::sandbox::driver::Driver;
 use crate::session::incarnation;
 use crate::vpc::Interfaces;
 
-/// The time that tasks have to end once no sandbox runs any more.
+/// The time that tasks have to exit once no sandbox runs any more.
 const STOP_LIMIT: Duration = Duration::from_secs(15);
 
-/// The time for the last answers to leave.
+/// The time allowed for the last responses to be sent.
 const LAST_ANSWERS: Duration = Duration::from_millis(100);
 
 /// The reason why a worker did not start.
@@ -82,13 +82,13 @@ pub enum StartError {
     /// The log store cannot be opened.
     #[error("the worker's log store cannot be opened")]
     Logs(#[source] StoreError),
-    /// The store of metrics cannot be opened.
+    /// The metric store cannot be opened.
     #[error("the worker's store of metrics cannot be opened")]
     Metrics(#[source] rusqlite::Error),
     /// The incarnation could not be written.
     #[error("the worker's incarnation cannot be written")]
     Incarnation(#[source] std::io::Error),
-    /// The driver cannot make sandboxes here. There is one line for each reason.
+    /// The driver cannot create sandboxes here. There is one line for each reason.
     #[error("this host cannot run sandboxes: {0}")]
     Host(String),
 }
@@ -100,11 +100,11 @@ pub struct Worker {
     pub addr: SocketAddr,
     /// The address of the metrics and probes.
     pub admin_addr: SocketAddr,
-    /// The number of the worker's present life.
+    /// The worker's current incarnation number.
     pub incarnation: Incarnation,
     pub(crate) engine: Arc<Engine>,
     shutdown: Shutdown,
-    /// The token that ends the gateways' streams, once the worker has drained.
+    /// The token that closes the gateways' streams, once the worker has drained.
     streams: CancellationToken,
     /// The token that ends the session with the leader, once no sandbox runs.
     session: CancellationToken,
@@ -391,14 +391,14 @@ impl Worker {
         self.engine.sources.catalog.put(function);
     }
 
-    /// Waits until this worker cannot go on, and returns the reason. The caller must then shut it
-    /// down and start it again.
+    /// Waits until this worker cannot continue, and returns the reason. The caller must then shut
+    /// it down and start it again.
     pub async fn failed(&self) -> String {
         self.shutdown.failed().await
     }
 
-    /// Accepts no more invocations, gives the running ones the drain timeout to end, and then stops
-    /// everything.
+    /// Accepts no more invocations, gives the running ones the drain timeout to complete, and then
+    /// stops everything.
     pub async fn shutdown(self) {
         self.engine
             .condition
@@ -411,7 +411,8 @@ impl Worker {
         {
             warn!("invocations are stopped: they still ran at the drain deadline");
         }
-        // The streams are still open, so the answers of invocations that end now are still sent.
+        // The streams are still open, so the responses of invocations that complete now are still
+        // sent.
         let engine = Arc::clone(&self.engine);
         let stopping = tokio::spawn(async move { engine.stop().await });
         tokio::time::sleep(LAST_ANSWERS).await;
@@ -433,7 +434,7 @@ impl Worker {
         let mut changes = self.engine.shared.changes.reader();
         changes.read();
         while !self.engine.is_calm() {
-            // Every end of an invocation changes its gate.
+            // Every completed invocation changes its gate.
             changes.changed().await;
             changes.read();
         }

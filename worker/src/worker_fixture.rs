@@ -1,5 +1,5 @@
-//! A whole worker over a real gRPC loopback. The fake driver replaces processes, and the tests give
-//! the grants instead of controllers. The text of an event selects the function's behaviour.
+//! A whole worker over a real gRPC loopback. The fake driver replaces processes, and the tests
+//! issue the grants instead of controllers. The text of an event selects the function's behaviour.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicU64;
@@ -51,8 +51,8 @@ impl Clock for Later {
     }
 }
 
-/// Plays the runtime and the function. The handler selects the behaviour of the init phase, and the
-/// event that of the invocation.
+/// Simulates the runtime and the function. The handler selects the behaviour of the init phase, and
+/// the event that of the invocation.
 pub(super) async fn script(mut inside: FakeSandbox) -> ExitStatus {
     let mut client = Client::connect(&inside.runtime_api).await;
     match inside.spec.argv[1].as_str() {
@@ -125,8 +125,8 @@ pub(super) struct Fixture {
     pub(super) hear: tonic::Streaming<pb::WorkerFrame>,
     /// The chunks of responses that are arriving.
     pub(super) parts: BTreeMap<u64, (pb::Response, Vec<u8>)>,
-    /// The number of bytes of a response that callers accept while it is made. With 0 they accept
-    /// it only as a whole.
+    /// The number of bytes of a response that callers accept while it is produced. With 0 they
+    /// accept it only as a whole.
     pub(super) stream_window: u32,
     pub(super) dir: tempfile::TempDir,
 }
@@ -194,7 +194,7 @@ impl Fixture {
         let identity = ClusterIdentity::known("c").unwrap();
         let controllers =
             Controllers::new(Vec::new(), seams.clone(), options.channel.clone(), identity);
-        // Used as a layer, this package brings an extension.
+        // Used as a layer, this package provides an extension.
         let package = zip_of(&[("app.py", b"x"), ("extensions/e", b"")]);
         let (code, source) = (code_of(&package), Arc::new(Packages::of(&[package])));
         let parts = Parts {
@@ -307,7 +307,7 @@ impl Fixture {
         }
     }
 
-    /// Waits for the next heartbeat and answers it.
+    /// Waits for the next heartbeat and responds to it.
     pub(super) async fn answer_heartbeat(&mut self) {
         loop {
             if let FromWorker::Heartbeat(heartbeat) = self.next_frame().await {
@@ -322,7 +322,7 @@ impl Fixture {
         }
     }
 
-    /// Returns the next answer, which is complete, or a refusal.
+    /// Returns the next complete response, or a rejection.
     pub(super) async fn answer(&mut self) -> Result<(pb::Response, Vec<u8>), pb::refused::Reason> {
         loop {
             match self.next_frame().await {
@@ -399,7 +399,7 @@ pub(crate) async fn lone_worker_at(clock: SharedClock) -> (Worker, VersionKey, t
     (f.worker, f.key, f.dir)
 }
 
-/// Runs one invocation on a sandbox that `script` plays.
+/// Runs one invocation on a sandbox that `script` simulates.
 pub(crate) async fn run_function<S, F>(script: S, event: &[u8]) -> Vec<u8>
 where
     S: Fn(FakeSandbox) -> F + Send + Sync + 'static,
@@ -409,7 +409,7 @@ where
 }
 
 /// Does the same as [`run_function`] for a caller that accepts `window` bytes of the response while
-/// it is made.
+/// it is produced.
 pub(crate) async fn run_streamed<S, F>(script: S, event: &[u8], window: u32) -> Vec<u8>
 where
     S: Fn(FakeSandbox) -> F + Send + Sync + 'static,

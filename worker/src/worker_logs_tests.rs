@@ -1,4 +1,4 @@
-//! Tests of the functions' logs that a worker keeps, and of its answers to gateways about them.
+//! Tests of the functions' logs that a worker stores, and of its responses to gateways about them.
 
 use hearth_core::logs::page::Position;
 use hearth_node::config::HumanSize;
@@ -168,7 +168,7 @@ async fn an_invocation_is_in_one_stream_in_order_as_soon_as_it_is_answered() {
     assert_eq!(groups(&f, "").await[0].name, GROUP);
     assert_eq!(groups(&f, GROUP).await.len(), 1);
     assert!(groups(&f, "other").await.is_empty());
-    // A reader gets exactly the events that it asks for.
+    // A reader gets exactly the events that it requests.
     let position = events[4].position.clone();
     let some = pb::ReadLogEventsRequest {
         from: position.clone(),
@@ -407,7 +407,7 @@ async fn a_reader_that_goes_gives_its_turn_back() {
     f.worker.shutdown().await;
 }
 
-/// The end of a sandbox is reported at once. The last output of its processes is still in the pipes
+/// A sandbox's exit is reported immediately. The last output of its processes is still in the pipes
 /// then.
 #[tokio::test]
 async fn the_last_words_of_a_function_and_its_extensions_are_kept() {

@@ -14,7 +14,7 @@ use crate::sandbox::driver::ExitStatus;
 use crate::sandbox::fake::{FakeDriver, FakeSandbox};
 use crate::test_support::Client;
 
-/// Answers with the sandbox's name and the tenant in the event's headers.
+/// Responds with the sandbox's name and the tenant in the event's headers.
 async fn script(inside: FakeSandbox) -> ExitStatus {
     let mut client = Client::connect(&inside.runtime_api).await;
     loop {
@@ -135,7 +135,7 @@ async fn an_idle_sandbox_yields_to_another_tenant_and_is_dropped() {
     f.worker.shutdown().await;
 }
 
-/// There is memory for both sandboxes, and a place for one.
+/// There is memory for both sandboxes, and a driver slot for one.
 #[tokio::test]
 async fn an_idle_sandbox_gives_way_when_the_driver_has_as_many_as_it_can() {
     let mut f = isolating_by(FakeDriver::new(script).with_limit(1), 1_000).await;

@@ -187,7 +187,7 @@ async fn an_init_that_takes_too_long_is_run_again_within_the_invocation() {
         match f.next_frame().await {
             FromWorker::Response(response) => break response,
             FromWorker::Load(load) => {
-                // The sandbox is made for this invocation, so it is not free for others.
+                // The sandbox is created for this invocation, so it is not free for others.
                 let is_known = |v: &pb::VersionLoad| v.received < 2 || v.idle == 0;
                 assert!(load.versions.iter().all(is_known), "{load:?}");
             }
@@ -224,7 +224,7 @@ async fn permits_and_memory_bound_what_runs() {
     f.invoke(2, b"{}").await;
     assert_eq!(f.answer().await.unwrap_err(), pb::refused::Reason::NoPermit);
     f.send(ToWorker::Cancel(pb::Cancel { id: 1 })).await;
-    // The cancelled invocation runs on to its timeout, and then releases its permit.
+    // The cancelled invocation keeps running until its timeout, and then releases its permit.
     f.idle(1).await;
     while f.worker.engine.metrics.in_flight.get() > 0 {
         f.next_frame().await;
@@ -257,7 +257,7 @@ async fn an_unused_version_is_not_reported_and_is_dropped_after_a_day() {
     assert!(load.complete && load.versions.is_empty(), "{load:?}");
     assert_eq!(engine.all_pools().len(), 1, "what is known of it is kept");
     clock.advance_ms(24 * HOUR_MS);
-    // The task of its sandbox holds the last reference. The task is about to end.
+    // The task of its sandbox holds the last reference. The task is about to exit.
     while !engine.all_pools().is_empty() {
         engine.sweep();
         tokio::task::yield_now().await;
@@ -359,7 +359,7 @@ async fn gateways_are_notified_when_the_disk_stalls_and_recovers() {
     f.worker.shutdown().await;
 }
 
-/// Invocations that a worker reads after a pause may have been given to another worker.
+/// Invocations that a worker reads after a pause may have been reassigned to another worker.
 #[tokio::test]
 async fn nothing_is_begun_without_a_lease_where_heartbeats_are_answered() {
     let mut f = Fixture::new("app.handler", 2, 1_000).await;
@@ -385,7 +385,7 @@ async fn nothing_is_begun_without_a_lease_where_heartbeats_are_answered() {
         assert!(tries.next().is_some(), "an answer gives no lease");
     };
     assert_eq!(payload, b"{}");
-    // Heartbeats go on without answers until the lease has expired.
+    // Heartbeats continue without responses until the lease has expired.
     for _ in 0..=hearth_core::worker_health::LEASE_MS / hearth_core::worker_health::HEARTBEAT_MS + 1
     {
         while !matches!(f.next_frame().await, FromWorker::Heartbeat(_)) {}
@@ -433,7 +433,7 @@ async fn new_invocations_are_acknowledged_before_a_stream_closes() {
     f.worker.shutdown().await;
 }
 
-/// Answers in streaming mode, and works on until `done` tells it to ask for the next event.
+/// Responds in streaming mode, and keeps working until `done` tells it to request the next event.
 async fn stream_and_go_on(inside: FakeSandbox, done: Arc<Notify>) -> ExitStatus {
     let mut client = Client::connect(&inside.runtime_api).await;
     loop {
@@ -478,8 +478,8 @@ async fn a_function_at_work_after_a_streamed_response_is_busy() {
     f.worker.shutdown().await;
 }
 
-/// Reports a failed init phase too late. The first sandbox has an extension, so it learns of its
-/// end, and then reports the failure.
+/// Reports a failed init phase too late. The first sandbox has an extension, so it is notified of
+/// its shutdown, and then reports the failure.
 async fn fail_too_late(mut inside: FakeSandbox, said: Arc<Notify>) -> ExitStatus {
     let mut client = Client::connect(&inside.runtime_api).await;
     if inside.spec.id.ends_with("-1") {

@@ -1,4 +1,4 @@
-//! The native driver over time: kill, freeze, limits of CPU, death of the spawner, leaks and
+//! The native driver over time: kill, freeze, CPU limits, death of the spawner, leaks and
 //! leftovers.
 
 mod sandbox_support;
@@ -139,7 +139,7 @@ mod tests {
                 Vec::<i32>::new(),
                 "the report comes after the last process"
             );
-            // Calls after the end do nothing.
+            // Calls after the exit do nothing.
             sandbox.control.kill();
             sandbox.control.freeze().unwrap();
             sandbox.control.set_cpu(100, 100).unwrap();
@@ -178,8 +178,8 @@ mod tests {
         until("the sleeper has ended", || processes_with(&mark).is_empty()).await;
         for micros in (0..4000).step_by(500) {
             let start = bench.driver.start(bench.spec(&["/bin/sleep", &mark]));
-            // The start is cancelled anywhere: in the pool, in the request, or after the start but
-            // before its answer.
+            // The start is cancelled at any point: in the pool, in the request, or after the start
+            // but before its response.
             let _ = tokio::time::timeout(Duration::from_micros(micros), start).await;
         }
         until("no sleeper is left", || processes_with(&mark).is_empty()).await;
@@ -203,7 +203,7 @@ mod tests {
         await_output(&mut sandbox, "tick").await;
         sandbox.control.freeze().unwrap();
         let silence = async {
-            // Output that was under way still arrives. Then nothing comes for the time of ten
+            // Output that was in flight still arrives. Then nothing comes for the time of ten
             // ticks.
             while tokio::time::timeout(
                 Duration::from_millis(100),
@@ -445,7 +445,7 @@ mod tests {
             .spawn()
             .unwrap();
         fs::write(memory.join("cgroup.procs"), sleeper.id().to_string()).unwrap();
-        // Earlier releases froze by version 1, where a frozen process cannot be killed.
+        // Earlier releases used the cgroup v1 freezer, where a frozen process cannot be killed.
         let freezer = Path::new("/sys/fs/cgroup/freezer");
         let frozen = freezer.join("hearth").join(&worker_id).join("old-1");
         if freezer.exists() {

@@ -1,4 +1,4 @@
-//! The native driver on this host, as root: a function's view, its limits and its end.
+//! The native driver on this host, as root: a function's view, its limits and its exit.
 
 mod sandbox_support;
 
@@ -171,7 +171,7 @@ for path in ('/proc/1/environ', '/proc/1/mem', '/proc/1/cwd'):
         call.write_all(b"aws!").await.unwrap();
         let (output, report) = finish(one).await;
         assert!(output.starts_with("b'pong'\nb'aws!'\n"), "{output}");
-        // Port 80 asks for CAP_NET_BIND_SERVICE, which no process in the sandbox has.
+        // Port 80 requires CAP_NET_BIND_SERVICE, which no process in the sandbox has.
         assert!(output.contains("PermissionError"), "{output}");
         assert_eq!(report.status, ExitStatus::Exited(1));
         let refused = TcpStream::connect("127.0.0.1:9001").unwrap_err();
@@ -227,8 +227,8 @@ print(subprocess.check_output(['/bin/echo', 'child runs'], text=True), end='')
             return;
         }
         let bench = Bench::new().await;
-        // By mode and mount the program may do both. Landlock alone refuses them. A function's
-        // other needs still work.
+        // The file modes and mounts allow both. Only Landlock denies them. A function's other needs
+        // still work.
         let (output, report) = bench
             .python(
                 r"
@@ -249,7 +249,8 @@ print([resource.getrlimit(what)[1] for what in (resource.RLIMIT_NOFILE, resource
             )
             .await;
         assert_eq!(report.status, ExitStatus::Exited(0), "{output}");
-        // Landlock knows ioctl since Linux 6.10. Before, the device says that it has none.
+        // Landlock supports ioctl since Linux 6.10. Before that, the device reports that it has
+        // none.
         let ioctl = if kernel() >= (6, 10) {
             "EACCES"
         } else {

@@ -1,5 +1,5 @@
-//! OCI runtimes as sandbox drivers, on this host, as root. The promises of the native driver
-//! hold with them too.
+//! OCI runtimes as sandbox drivers, on this host, as root. The guarantees of the native driver hold
+//! with them too.
 
 mod sandbox_support;
 
@@ -210,7 +210,7 @@ except OSError as error: print('refused', flush=True)";
             let mut started = drivers.driver(runtime.clone()).start(spec).await.unwrap();
             await_output(&mut started, "tick").await;
             started.control.freeze().unwrap();
-            // Output that was on its way arrives. Then nothing comes.
+            // Output that was in flight arrives. Then nothing comes.
             let mut buffer = [0; 4096];
             let quiet = std::time::Duration::from_millis(400);
             let mut reads = 0;

@@ -13,7 +13,7 @@ mod tests {
 
     use super::sandbox_support::*;
 
-    /// A stem that reports that it is ready, and then prints the data that it got.
+    /// A stem cell that reports that it is ready, and then prints the data that it received.
     const STEM: &str = r#"
 import os
 os.write(3, b"r")
@@ -116,8 +116,8 @@ print(received.decode().split("\0"), os.listdir("/var/task"), os.listdir("/proc/
         bench.driver.shutdown().await;
     }
 
-    /// The init hands the signal on to the program. If the init were confined before the program,
-    /// Landlock would refuse that signal.
+    /// Init forwards the signal to the program. If init were confined before the program, Landlock
+    /// would deny that signal.
     #[tokio::test]
     async fn sigterm_reaches_programs_from_a_stem_and_from_none() {
         if !is_root() {

@@ -1,5 +1,5 @@
-//! Commands of operators: the members of the controllers' group, and the removal of a dead worker.
-//! Any controller answers them. A controller sends on what only the leader can do.
+//! Operator commands: controller group membership, and removal of a dead worker. Any controller
+//! accepts them, and forwards what only the leader can do.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -22,29 +22,29 @@ use crate::messages::members;
 use crate::raft::{Consensus, MembershipError, ProposeError};
 use crate::state::command::{Command, Role};
 
-/// Timeout of a change of the controllers at the leader. It includes the copies of code and the
+/// Timeout for a membership change at the leader. It includes copying code blobs and updating the
 /// message log's group.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(120);
-/// Timeout of the message log's group, which follows within a second or two. A new controller must
-/// first receive the group's data.
+/// Timeout for the message log's group to follow a membership change, which takes a second or two.
+/// A new controller must first receive the group's data.
 const FOLLOW_TIMEOUT: Duration = Duration::from_secs(30);
-/// Time that an addition waits before it answers what the new controller still lacks. The caller
-/// asks again.
+/// How long an add request waits before it responds with what the new controller still lacks. The
+/// caller then retries.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
-/// Interval at which an addition checks whether the new controller votes.
+/// Interval at which an add request checks whether the new controller has become a voter.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
-/// The number of looks after which the list of members surely has a committed addition.
+/// The number of polls after which the member list is certain to include a committed addition.
 const LAGGING_LOOKS: u32 = 60;
 
-/// Timeout of the leader's answer to a forwarded question.
+/// Timeout for the leader's response to a forwarded request.
 const ASK_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Pause between two tries while no leader is known. A change of leadership ends it early.
+/// Pause between attempts while no leader is known. A change of leadership ends it early.
 const TRY_PAUSE: Duration = Duration::from_millis(100);
-/// Tries of a change. Ten seconds without a leader are longer than an election.
+/// Maximum attempts per change. Ten seconds without a leader is longer than an election.
 const TRIES_MAX: u32 = 100;
 
-/// A change of the controllers.
+/// A change of controller membership.
 #[derive(Clone, Debug)]
 enum Change {
     Add(pb::AddControllerRequest),
@@ -59,7 +59,7 @@ pub(crate) struct AdminService {
     pub(crate) readers: Readers,
     /// The message log. Its members follow those of the metadata.
     pub(crate) messages: MessageLog,
-    /// Makes voters of the controllers that are added here.
+    /// Promotes the controllers that are added here to voters.
     pub(crate) joining: Joining,
 }
 
@@ -86,8 +86,8 @@ impl AdminService {
         }
     }
 
-    /// Makes a change at the leader. A change that reached no leader is tried again, since a leader
-    /// may just have been removed. A change that is made twice does no harm.
+    /// Applies a change at the leader. A change that reached no leader is retried, since a leader
+    /// may just have been removed. Changes are idempotent.
     async fn change(&self, change: Change, sent_on: bool) -> Result<pb::MembersReply, Status> {
         if sent_on {
             return self.change_as_leader(&change).await;
@@ -163,10 +163,11 @@ impl AdminService {
         self.votes(request.id, &request.addr).await
     }
 
-    /// Waits until an added controller votes. The leader makes it a voter even if no request waits.
+    /// Waits until an added controller is a voter. The leader promotes it even if no request is
+    /// waiting.
     async fn votes(&self, id: u64, addr: &str) -> Result<(), Status> {
-        // The list of members that is known here may lag behind the addition, but not for long. A
-        // quick removal may come before the first look.
+        // The local member list may briefly lag behind the addition. A quick removal may happen
+        // before the first poll.
         let (mut was_member, mut looks) = (false, 0);
         let voting = async {
             loop {
@@ -323,7 +324,7 @@ impl ClusterAdmin for AdminService {
 }
 
 impl AdminService {
-    /// Proposes a command. Both commands may be carried out twice.
+    /// Proposes a command. Both commands are idempotent.
     async fn propose(&self, command: &Command) -> Result<(), Status> {
         let committed = self.consensus.commit_again(command).await;
         committed.map(drop).map_err(|error| match error {

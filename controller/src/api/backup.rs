@@ -1,5 +1,5 @@
 //! Backups for operators: one stream with the state after a read barrier, then the blobs that the
-//! state names. While the stream runs, no blob is collected here.
+//! state references. While the stream runs, no blob is garbage collected here.
 
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -47,7 +47,7 @@ pub(crate) struct Running {
 }
 
 impl Running {
-    /// Whether a backup needs the blobs that were named when it began.
+    /// Whether a backup needs the blobs that were referenced when it started.
     pub(crate) fn holds_blobs(&self, now_ms: u64) -> bool {
         self.moved()
             .is_some_and(|moved| now_ms.saturating_sub(moved) < STALLED_MS)
@@ -57,7 +57,7 @@ impl Running {
         self.moved_ms.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Begins a backup. `None`: another backup is running.
+    /// Starts a backup. `None`: another backup is running.
     fn begin(&self, clock: SharedClock) -> Option<Hold> {
         if self.holds_blobs(clock.monotonic_ms()) {
             return None;
@@ -71,7 +71,7 @@ impl Running {
     }
 }
 
-/// The hold on blobs, which the stream of a backup keeps.
+/// A guard that protects blobs from garbage collection. The backup stream owns it.
 struct Hold {
     running: Running,
     clock: SharedClock,
@@ -102,8 +102,8 @@ impl Backups for BackupService {
                 "with a shared blob store, a backup is taken from the leader",
             ));
         }
-        // The hold begins before the state is read: from then on, no blob that the state names may
-        // be collected.
+        // The hold starts before the state is read: from then on, no blob that the state references
+        // may be collected.
         let hold = self.running.begin(self.clock.clone());
         let hold =
             hold.ok_or_else(|| Status::resource_exhausted("another backup is being taken here"))?;
@@ -140,7 +140,7 @@ impl BackupService {
         self.consensus.read(|machine| {
             let functions = &machine.state().functions;
             let blobs = machine.state().blobs().into_iter();
-            // The bytes of the snapshot are created later, so the state applies changes meanwhile.
+            // The snapshot is serialized later, so the state can apply changes in the meantime.
             let mut metadata = machine.freeze();
             if let Some(vault) = self.vault.clone() {
                 let accounts = functions.accounts().cloned().collect();

@@ -31,9 +31,9 @@ pub(super) struct Batch {
 }
 
 impl Batch {
-    /// Adds a function in its present state. The change that is reported may be older. If the
-    /// function was deleted or created again since, that change reports it: a reader applies a
-    /// deletion as of the update's index.
+    /// Adds a function in its current state, which may be newer than the reported change. If the
+    /// function has since been deleted or recreated, that later change reports it, because a reader
+    /// applies a deletion as of the update's index.
     pub(super) fn add(
         &mut self,
         key: (AccountId, FunctionName),

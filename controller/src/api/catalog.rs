@@ -42,16 +42,16 @@ use crate::watch::Freshness;
 /// Size of the documents in one update, bytes. It is well below a gRPC message's limit, and large
 /// enough for few updates.
 const UPDATE_BYTES: usize = 256 * 1024;
-/// Updates that wait for one reader: about 4 MB. Later changes wait in the shared feed.
+/// Maximum queued updates per reader: about 4 MB. Later changes wait in the shared feed.
 const UPDATES_MAX: usize = 16;
 /// "An update without content every second so that silence means loss."
 const IDLE: Duration = Duration::from_secs(1);
-/// Timeout of the leader's answer about the gateways that read event sources.
+/// Timeout for the leader's response about the gateways that read event sources.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
-/// Kinds of documents that one reader may mirror. The limit is Hearth's own.
+/// Maximum document kinds that one reader may mirror. The limit is Hearth's own.
 const KINDS_MAX: usize = 256;
-/// Readers at a time: every gateway and worker of a large cluster, if this controller is the last
-/// one.
+/// Maximum concurrent readers: every gateway and worker of a large cluster, if this controller is
+/// the last one.
 const READERS_MAX: i64 = 8_192;
 
 #[derive(Clone, Debug)]
@@ -188,7 +188,7 @@ impl Catalog for CatalogService {
 }
 
 impl CatalogService {
-    /// Takes a place for one more reader, if there is one.
+    /// Reserves a slot for one more reader, if one is free.
     fn place(&self) -> Result<Place, Status> {
         let place = Place(Arc::clone(&self.metrics));
         if self.metrics.catalog.readers.inc() >= READERS_MAX {
@@ -200,7 +200,7 @@ impl CatalogService {
     }
 }
 
-/// The place of a reader.
+/// A reader's slot.
 struct Place(Arc<ControllerMetrics>);
 
 impl Drop for Place {
@@ -334,7 +334,7 @@ impl Feed {
             push_worker(&mut update, id, Some(&worker), drain);
         }
         let mut bytes = 0;
-        // The snapshot is taken apart as it is sent, since the stream may last for weeks.
+        // The snapshot is consumed as it is sent, since the stream may last for weeks.
         let functions = functions
             .into_iter()
             .map(|function| Part::Function(self.encoded(&function)));
@@ -406,7 +406,7 @@ impl Feed {
         }
     }
 
-    /// Adds a change. An update has only the newest state of each function and worker.
+    /// Adds a change. An update contains only the newest state of each function and worker.
     fn push(&self, batch: &mut Batch, change: Change) {
         match change {
             Change::Function {

@@ -67,8 +67,8 @@ impl Blobs for BlobsService {
     }
 }
 
-/// Returns the pieces after the start. A stream that breaks off ends in an error, so no part of it
-/// is kept.
+/// Returns the chunks after the start message. A truncated stream ends in an error, so no part of
+/// it is stored.
 fn chunks(digest: Digest, parts: Streaming<pb::PutBlobRequest>) -> BlobStream {
     stream::try_unfold(parts, move |mut parts| async move {
         let interrupted = |source: Status| BlobError::Io {

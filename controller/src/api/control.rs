@@ -1,5 +1,5 @@
-//! The service for gateways and operators' commands: one operation, one capacity question, the
-//! cluster's status.
+//! The service for gateways and operator commands: metadata operations, capacity requests and
+//! cluster status.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -26,11 +26,11 @@ use crate::leader::{Event, LeaderWatch, NEED_DEADLINE_MS, WorkerStatus};
 use crate::state::command::Role;
 use crate::state::once::TOKEN_MAX;
 
-/// Timeout of a capacity question. It is longer than the leader keeps the question.
+/// Timeout for a capacity request. It is longer than the leader holds the request.
 const NEED_TIMEOUT: Duration = Duration::from_millis(NEED_DEADLINE_MS + 500);
-/// Time in which a controller must answer to count as alive.
+/// Time in which a controller must respond to count as alive.
 const ALIVE_TIMEOUT: Duration = Duration::from_millis(500);
-/// Timeout of the leader's answer about the cluster's status.
+/// Timeout for the leader's cluster status response.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Debug)]
@@ -85,8 +85,8 @@ impl Control for ControlService {
             let call = client.need_capacity(forwarded(request.into_inner()));
             return grpc::with_deadline(call, NEED_TIMEOUT).await;
         };
-        // Workers connect to the new leader, and functions are made there. This controller would
-        // answer that there are none.
+        // Workers connect to the new leader, and functions are created there. This controller would
+        // report that there are none.
         if self.operations.consensus.has_lost_quorum() {
             return Err(Status::unavailable(
                 "this leader cannot reach a majority of the controllers; ask another one",
@@ -111,7 +111,7 @@ impl Control for ControlService {
 
 impl ControlService {
     /// Returns the cluster's status. The leader knows the health of the workers. Without a leader,
-    /// this controller answers from the state.
+    /// this controller responds from the state.
     async fn status(
         &self,
         call: Request<pb::ControlCall>,
@@ -280,7 +280,7 @@ pub(crate) fn is_of_controller<T>(request: &Request<T>) -> bool {
     )
 }
 
-/// Returns the gRPC status of an operation that cannot be carried out now.
+/// Returns the gRPC status of an operation that cannot be executed now.
 pub(super) fn unavailable(text: impl Into<String>) -> Status {
     status::to_status(&Error::new(ErrorCode::Unavailable, text))
 }

@@ -1,7 +1,7 @@
 //! Encryption of secrets on their way into the log, and decryption on their way out of the state.
 //! Secrets are the environment variables of functions and the secret parts of documents. They are
 //! encrypted in the log and in the state, and so on every disk and in every backup. Gateways get
-//! them in clear. Workers get the variables of the functions that they run.
+//! them in plaintext. Workers get the variables of the functions that they run.
 
 use std::collections::BTreeMap;
 
@@ -23,13 +23,13 @@ pub(crate) struct Environments(Option<Vault>);
 
 type Variables = BTreeMap<String, String>;
 
-/// Returns the purpose of a function's variables. The encrypted text of one function does not open
-/// for another.
+/// Returns the encryption context for a function's variables. One function's ciphertext cannot be
+/// decrypted for another.
 fn purpose(account: &AccountId, name: &FunctionName) -> String {
     format!("environment\n{account}\n{name}")
 }
 
-/// Returns the purpose of a document's secret, with the same rule.
+/// Returns the encryption context for a document's secret, with the same rule.
 fn document_purpose(account: &AccountId, key: &Key) -> String {
     format!("document\n{account}\n{}\n{}", key.kind, key.name)
 }
@@ -39,7 +39,7 @@ impl Environments {
         Self(encryption::vault(options))
     }
 
-    /// The request as it may be written to the log.
+    /// Returns the request with its secrets encrypted, so that it can be written to the log.
     pub(crate) fn seal(
         &self,
         mut request: ControlRequest,
@@ -63,7 +63,7 @@ impl Environments {
         }
     }
 
-    /// Decrypts the variables of all functions in an answer.
+    /// Decrypts the variables of all functions in a response.
     pub(crate) fn open_reply(&self, mut reply: ControlReply) -> ControlReply {
         match &mut reply {
             ControlReply::Function(function) => self.open(function),
@@ -77,7 +77,7 @@ impl Environments {
         reply
     }
 
-    /// Decrypts the secrets of documents. A secret that this controller's keys do not open stays
+    /// Decrypts the secrets of documents. A secret that this controller's keys cannot decrypt stays
     /// encrypted.
     pub(crate) fn open_documents(&self, account: &AccountId, page: &mut Page) {
         let Some(vault) = &self.0 else { return };
@@ -95,7 +95,7 @@ impl Environments {
         }
     }
 
-    /// Whether all variables are decrypted.
+    /// Decrypts the variables of one configuration. Returns whether all were decrypted.
     fn open_one(&self, purpose: &str, config: &mut FunctionConfig) -> bool {
         let Some(sealed) = &config.sealed_environment else {
             return true;

@@ -1,7 +1,7 @@
-//! Functions that workers follow: a worker names the functions that it runs, and gets the changes
-//! of no others. A change wakes only the readers that follow the function, so its cost does not
-//! grow with the number of workers. A document is read when it is sent. So a slow reader skips
-//! outdated versions and never goes back.
+//! Function subscriptions: a worker follows the functions that it runs, and receives changes only
+//! for those. A change wakes only the readers that follow the function, so its cost does not grow
+//! with the number of workers. A document is read when it is sent. So a slow reader skips outdated
+//! versions and never goes back.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -26,15 +26,15 @@ use crate::machine::{Change, ReplicatedState};
 use crate::raft::Consensus;
 use crate::watch::Freshness;
 
-/// Functions that one reader may follow. A worker keeps fewer documents.
+/// Maximum functions that one reader may follow. A worker caches fewer documents.
 const FOLLOWED_MAX: usize = 32_768;
 /// Size of the documents in one update, bytes.
 const UPDATE_BYTES: usize = 256 * 1024;
-/// Updates that wait for one reader. Further updates are not made until the reader takes one.
+/// Maximum queued updates per reader. No further updates are built until the reader consumes one.
 pub(super) const UPDATES_MAX: usize = 4;
 /// "An update without content every second."
 const IDLE: Duration = Duration::from_secs(1);
-/// Size that credentials count in an update, bytes: a token, a secret and names.
+/// Estimated size of credentials in an update, bytes: a token, a secret and names.
 const CREDENTIALS_BYTES: usize = 1_024;
 /// Interval at which credentials are checked for renewal, milliseconds.
 const ROLES_EVERY_MS: u64 = 60_000;
@@ -69,7 +69,7 @@ struct Follower {
 struct Index {
     next: u64,
     followers: BTreeMap<u64, Follower>,
-    /// Numbers of the readers that follow each function.
+    /// Ids of the readers that follow each function.
     by_function: BTreeMap<Key, BTreeSet<u64>>,
 }
 
@@ -88,7 +88,7 @@ impl Index {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Followers {
     index: Arc<Mutex<Index>>,
-    /// Count of changes of IAM. It grows when a role may have been created, changed or deleted.
+    /// Count of IAM changes. It increases when a role may have been created, changed or deleted.
     iam_changes: Arc<AtomicU64>,
 }
 
@@ -106,7 +106,7 @@ impl Followers {
         }
     }
 
-    /// Counts a change of IAM. Readers check the roles of their functions when they are next idle.
+    /// Counts an IAM change. Readers check the roles of their functions when they are next idle.
     fn on_iam_change(&self) {
         self.iam_changes.fetch_add(1, Ordering::Release);
     }
@@ -118,7 +118,7 @@ impl Followers {
         }
     }
 
-    /// Passes on changes, until `stop`.
+    /// Forwards changes until `stop`.
     pub(crate) async fn run(
         self,
         mut changes: broadcast::Receiver<Change>,
@@ -164,7 +164,7 @@ impl Followers {
     }
 }
 
-/// The place of a reader. Its list of functions ends with it.
+/// A reader's registration. Dropping it removes the reader's list of functions.
 struct Following {
     followers: Followers,
     number: u64,
@@ -234,11 +234,11 @@ struct Sent {
     documents: BTreeMap<Key, Vec<u8>>,
     /// Credentials that the reader was given, for functions that it follows.
     roles: BTreeMap<Key, AllGiven>,
-    /// The last check of all roles: the count of IAM's changes, and the time.
+    /// The last check of all roles: the IAM change count, and the time.
     roles_looked_at: (u64, MonotonicMs),
 }
 
-/// The answer about one function.
+/// The lookup result for one function.
 enum Answer {
     Document(Bytes),
     Absent,
@@ -250,7 +250,7 @@ enum Answer {
 struct Disconnected;
 
 impl Feed {
-    /// Serves the reader until it ends the stream or breaks its rules.
+    /// Serves the reader until it closes the stream or violates the protocol.
     pub(super) async fn run(self, mut requests: Streaming<pb::FollowRequest>) {
         let following = self.followers.begin();
         let mut sent = Sent::default();
@@ -324,7 +324,7 @@ impl Feed {
         Ok(())
     }
 
-    /// Returns an empty update with the present index. Documents that are read later are not older.
+    /// Returns an empty update with the current index. Documents that are read later are not older.
     fn empty(&self) -> pb::FollowUpdate {
         pb::FollowUpdate {
             index: self.consensus.read(ReplicatedState::applied),

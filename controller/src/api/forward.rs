@@ -1,5 +1,5 @@
-//! Calls of a controller to the leader, for questions that only the leader's soft state can answer.
-//! Commands and reads travel inside `raft`.
+//! Calls from a controller to the leader, for queries that need the leader's soft state. Commands
+//! and reads travel inside `raft`.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -13,7 +13,7 @@ use crate::raft::Consensus;
 
 /// The header of a call that was forwarded once. The call is not forwarded again.
 const FORWARDED: &str = "hearth-forwarded";
-/// Channels that are kept. A cluster has at most five controllers, and addresses change rarely.
+/// Maximum cached channels. A cluster has at most five controllers, and addresses change rarely.
 const CHANNELS_MAX: usize = 16;
 
 /// Channels to other controllers. Clones share them.

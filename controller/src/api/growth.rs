@@ -1,6 +1,6 @@
-//! The check of commands against the shares of the replicated state (`crate::shares`). The proposer
-//! checks, not `apply`, so the rule can change without a new level. Concurrent commands may exceed
-//! a share by their own size.
+//! Checks commands against the size quotas (shares) of the replicated state (`crate::shares`). The
+//! proposer checks, not `apply`, so the rule can change without a new level. Concurrent commands
+//! may exceed a share by their own size.
 
 use std::collections::BTreeMap;
 
@@ -161,7 +161,7 @@ mod tests {
     const CAPACITY: u64 = 2 << 20;
     const POOL: u64 = CAPACITY / 2;
 
-    /// Returns the command that writes a document of this size, or deletes it.
+    /// Builds the command that writes a document of this size, or deletes it.
     fn write(account: &AccountId, kind: &str, name: &str, bytes: Option<usize>) -> Command {
         let content = bytes.map(|bytes| Content {
             schema: 1,

@@ -1,5 +1,5 @@
 //! The network interfaces of workers in private networks. `hearth_core::vpc` has the rules. Any
-//! controller answers, and changes go through the log.
+//! controller responds, and changes go through the log.
 
 use hearth_core::ids::NodeId;
 use hearth_core::store::Transaction;
@@ -11,15 +11,15 @@ use crate::machine::ReplicatedState;
 use crate::raft::Consensus;
 use crate::state::command::Command;
 
-/// The transactions that are tried for one interface. Each conflict means that another worker got
+/// Maximum transaction attempts per interface. Each conflict means that another worker got
 /// addresses of the same subnet first.
 const ATTEMPTS: usize = 16;
-/// The most interfaces that one call closes. The worker names the others again.
+/// The most interfaces that one call closes. The worker requests the others again.
 const CLOSED_MAX: usize = 16;
 
 type Log = Consensus<ReplicatedState>;
 
-/// Makes the changes that a worker asks for, and returns all its interfaces.
+/// Applies the changes that a worker requests, and returns all its interfaces.
 pub(super) async fn answer(
     log: &Log,
     call: pb::InterfacesCall,
@@ -30,7 +30,7 @@ pub(super) async fn answer(
     for (account, id) in request.close.iter().take(CLOSED_MAX) {
         commit(log, vpc::close(worker, account, id)).await?;
     }
-    // A controller that is cut off must not answer with old firewalls.
+    // A partitioned controller must not respond with stale firewall rules.
     catch_up(log).await?;
     let refusal = match &request.open {
         Some(wanted) => open(log, worker, wanted).await?.err(),
@@ -54,7 +54,7 @@ pub(super) async fn close_all(log: &Log, worker: NodeId) -> Result<(), Status> {
     Ok(())
 }
 
-/// Makes an interface, and waits until this controller has it. The inner error is a refusal.
+/// Creates an interface, and waits until this controller has it. The inner error is a rejection.
 async fn open(log: &Log, worker: NodeId, wanted: &Wanted) -> Result<Result<(), String>, Status> {
     for _ in 0..ATTEMPTS {
         let planned = log.read(|machine| {

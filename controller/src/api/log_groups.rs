@@ -1,5 +1,6 @@
-//! The rules of log groups, for workers that have events of these groups. The answer has what this
-//! controller has applied. A worker asks from time to time, so it gets newer rules soon enough.
+//! The rules of log groups, for workers that have events of these groups. The response reflects
+//! what this controller has applied. A worker polls periodically, so it gets newer rules soon
+//! enough.
 
 use hearth_core::ids::AccountId;
 use hearth_core::logs::{GroupName, LogGroup, LogGroupRule};
@@ -9,7 +10,7 @@ use tonic::Status;
 
 use crate::state::State;
 
-/// Groups in one question.
+/// Maximum groups per request.
 const KEYS_MAX: usize = 1_000;
 
 /// A group and its account.

@@ -1,4 +1,4 @@
-//! Metadata operations: the command or read of each, and the form of its answer.
+//! Metadata operations: the command or read of each, and the form of its response.
 
 use std::sync::Arc;
 
@@ -23,17 +23,17 @@ use crate::state::State;
 use crate::state::command::Command;
 use crate::state::reply::Reply;
 
-/// Functions in a page at most, even if the gateway asks for more.
+/// Maximum functions per page, even if the gateway requests more.
 const PAGE_MAX: usize = 1_000;
 
-/// Carries out metadata operations on any controller.
+/// Executes metadata operations on any controller.
 #[derive(Clone, Debug)]
 pub(crate) struct Operations {
     pub(crate) consensus: Consensus<ReplicatedState>,
     pub(crate) clock: SharedClock,
     pub(crate) random: SharedRandom,
     pub(crate) metrics: Arc<ControllerMetrics>,
-    /// The store that must have the code before a function names it.
+    /// The store that must have the code before a function references it.
     pub(crate) blobs: Arc<dyn BlobStore>,
     pub(crate) environments: Arc<Environments>,
     /// The size of the replicated state that accounts and services share.
@@ -41,8 +41,8 @@ pub(crate) struct Operations {
 }
 
 impl Operations {
-    /// Carries out every operation but `ClusterStatus`, which needs the leader's soft state. With a
-    /// token, a write is carried out once.
+    /// Executes every operation but `ClusterStatus`, which needs the leader's soft state. With a
+    /// token, a write is executed once.
     pub(crate) async fn execute(
         &self,
         request: ControlRequest,
@@ -83,8 +83,8 @@ impl Operations {
         }
     }
 
-    /// Checks that all code that a command names is in the blob store. Collection spares young
-    /// blobs.
+    /// Checks that all code that a command references is in the blob store. Garbage collection
+    /// skips recent blobs.
     async fn check_code(&self, command: &Command) -> Result<()> {
         for digest in named_blobs(command) {
             let digest = blobs::Digest::from_bytes(digest.0);
@@ -130,7 +130,7 @@ impl Operations {
         }
     }
 
-    /// Waits until this controller can answer a linearizable read.
+    /// Waits until this controller can serve a linearizable read.
     pub(crate) async fn barrier(&self) -> Result<()> {
         if planted::is(Bug::ReadsUnconfirmed) {
             return Ok(());
@@ -191,7 +191,8 @@ impl Operations {
         }
     }
 
-    /// Returns the command of a change that has a type in `core`. The proposer fixes ids and time.
+    /// Returns the command of a change that has a type in `core`. The proposer assigns ids and
+    /// time.
     fn changing(&self, request: ControlRequest) -> Option<Command> {
         let at = UnixMs(self.clock.unix_ms());
         let revision_id = self.random.uuid();
@@ -223,8 +224,8 @@ impl Operations {
         }
     }
 
-    /// Returns the command of a write that gives the function a new revision. The proposer fixes id
-    /// and time.
+    /// Returns the command of a write that gives the function a new revision. The proposer assigns
+    /// id and time.
     fn revising(&self, request: ControlRequest) -> Option<Command> {
         let at = UnixMs(self.clock.unix_ms());
         let revision_id = self.random.uuid();
@@ -290,7 +291,7 @@ impl Operations {
     }
 }
 
-/// Whether a secret of a document would reach the log in clear.
+/// Whether a secret of a document would reach the log in plaintext.
 fn has_plain_secret(request: &ControlRequest) -> bool {
     let (ControlRequest::Transact { transaction }
     | ControlRequest::WithDocuments { transaction, .. }) = request
@@ -304,7 +305,7 @@ fn has_plain_secret(request: &ControlRequest) -> bool {
     contents.any(|content| matches!(content.secret, Some(Secret::Plain(_))))
 }
 
-/// Digests of the blobs that a command names: those of code, of layers and of documents.
+/// Digests of the blobs that a command references: those of code, of layers and of documents.
 fn named_blobs(command: &Command) -> Vec<Digest> {
     let stored = |codes: &mut dyn Iterator<Item = &CodeRef>| {
         // An image is in its registry. A worker finds out whether it exists.
@@ -338,7 +339,7 @@ fn named_blobs(command: &Command) -> Vec<Digest> {
     }
 }
 
-/// Returns the answer to a read.
+/// Executes a read and returns its response.
 fn answer(state: &State, request: &ControlRequest) -> Result<ControlReply> {
     match request {
         ControlRequest::GetFunction { account, name } => {
@@ -432,7 +433,7 @@ fn propose_error(error: &ProposeError) -> Error {
                 limits::COMMAND_MAX_BYTES
             ),
         ),
-        // A new cluster agrees on a level within a moment. Gateways ask again until then.
+        // A new cluster agrees on a level within a moment. Gateways retry until then.
         ProposeError::Level { .. }
         | ProposeError::NotLeader { .. }
         | ProposeError::Unavailable(_) => {

@@ -1,10 +1,10 @@
-//! The size limit of a list in one answer.
+//! The size limit of a list in one response.
 
 use std::io;
 
 use serde::Serialize;
 
-/// Size of a page at most, bytes: half of the largest gRPC message.
+/// Maximum page size, bytes: half of the largest gRPC message.
 const PAGE_BYTES: usize = 4 * 1024 * 1024;
 
 /// The free space of a page, bytes.
@@ -16,7 +16,7 @@ impl Page {
         Self(PAGE_BYTES)
     }
 
-    /// Takes a document if it fits. The first document that does not fit ends the page. It is
+    /// Accepts a document if it fits. The first document that does not fit ends the page. It is
     /// measured only up to the free space.
     pub(super) fn takes(&mut self, document: &impl Serialize) -> bool {
         serde_json::to_writer(&mut *self, document).is_ok()

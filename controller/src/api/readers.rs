@@ -17,7 +17,7 @@ pub(crate) struct Readers {
     next: Arc<AtomicU64>,
 }
 
-/// The place of a gateway. When it is dropped, the gateway leaves the list.
+/// A gateway's entry in the list. Dropping it removes the gateway.
 #[derive(Debug)]
 pub(crate) struct Reading {
     readers: Readers,
@@ -29,7 +29,7 @@ impl Readers {
         self.readers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Adds a gateway that begins to read. The caller limits the number of gateways.
+    /// Adds a gateway that starts reading. The caller limits the number of gateways.
     pub(crate) fn begin(&self, request: &pb::WatchCatalogRequest) -> Reading {
         let text = |text: &str| text.chars().take(TEXT_MAX).collect();
         let reader = pb::GatewayReader {

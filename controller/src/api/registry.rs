@@ -1,5 +1,5 @@
-//! Sessions of workers on the wire: reports to the leader's task, and its orders back. Their
-//! meaning is in `leader`.
+//! The transport of worker sessions: reports go to the leader task, and its orders go back. Their
+//! semantics are in `leader`.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -22,7 +22,7 @@ use crate::raft::Consensus;
 
 /// Time in which a worker must register after it connects.
 const REGISTER_TIMEOUT: Duration = Duration::from_secs(5);
-/// Orders that wait between this service and the connection.
+/// Maximum orders queued between this service and the connection.
 const OUT_MAX: usize = 16;
 
 #[derive(Clone, Debug)]
@@ -49,11 +49,11 @@ impl RegistryService {
         }
     }
 
-    /// Returns the order that sends the worker to the leader.
+    /// Returns the order that redirects the worker to the leader.
     fn not_leader(&self) -> pb::WorkerOrder {
         let leader = self.consensus.leader();
-        // The leader is this node itself while its task for the term has not begun yet. The worker
-        // then comes again.
+        // The leader may be this node itself, if its task for the term has not started yet. The
+        // worker then reconnects.
         let (leader_id, leader_addr) = leader.unwrap_or_default();
         pb::WorkerOrder {
             order: Some(Order::NotLeader(pb::NotLeader {
@@ -106,7 +106,7 @@ impl RegistryService {
                     Ok(Some(pb::WorkerReport { report: Some(report) })) => {
                         leader.send(Event::Report { session, worker, report }).await
                     }
-                    // The report is of a later release.
+                    // The report is from a later release.
                     Ok(Some(pb::WorkerReport { report: None })) => true,
                     Ok(None) | Err(_) => false,
                 },

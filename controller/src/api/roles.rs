@@ -1,6 +1,6 @@
 //! Credentials of functions' roles. Workers get them with the functions that they follow, and get
-//! new ones long before the old ones end. They are a session of the role as AssumeRole would make
-//! it, named after the function. Source:
+//! new ones long before the old ones expire. They are a session of the role as AssumeRole would
+//! create it, named after the function. Source:
 //! <https://docs.aws.amazon.com/lambda/latest/dg/lambda-intro-execution-role.html>
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,12 +16,12 @@ use hearth_proto::internal::v1 as pb;
 
 use crate::options::IamOptions;
 
-/// Life of credentials. A sandbox starts with at least half of it.
+/// Lifetime of credentials. A sandbox starts with at least half of it.
 const LIFE_MS: u64 = 12 * 3_600_000;
-/// Remaining life at which new credentials are given.
+/// Remaining lifetime at which new credentials are issued.
 const RENEWED_BEFORE_MS: u64 = LIFE_MS / 2;
 
-/// Makes credentials, if the operator gave this controller the key for it.
+/// Issues credentials, if the operator gave this controller the key for it.
 pub(crate) struct Issuer {
     vault: Option<Vault>,
     identity: Option<Identity>,
@@ -43,8 +43,8 @@ impl std::fmt::Debug for Issuer {
 }
 
 impl Identity {
-    /// Returns the identity token of a function. It lasts as long as credentials that are given
-    /// now. It is empty if it cannot be made.
+    /// Returns the identity token of a function. It lasts as long as credentials that are issued
+    /// now. It is empty if it cannot be created.
     fn token(&self, function: &Function, role: &IamEntity, now_ms: u64, seams: &Seams) -> String {
         let parameters = TokenParameters {
             issuer: &self.issuer,
@@ -66,11 +66,11 @@ pub(super) struct Given {
     expires_ms: u64,
 }
 
-/// The given credentials, by the role's ARN.
+/// The issued credentials, by role ARN.
 pub(super) type AllGiven = BTreeMap<String, Given>;
 
 impl Issuer {
-    /// Makes an issuer. Without a key, functions get no credentials. Without an issuer of tokens,
+    /// Creates an issuer. Without a key, functions get no credentials. Without an issuer of tokens,
     /// they get no identity tokens.
     pub(crate) fn new(options: &IamOptions, cluster_id: &str, region: &str, seams: Seams) -> Self {
         let key = options.session_key.0.as_str();
@@ -293,7 +293,8 @@ mod tests {
         }
     }
 
-    /// Credentials are given again only when half of their life is over, or the role is another.
+    /// Credentials are reissued only when half of their lifetime has passed, or the role is a
+    /// different one.
     #[test]
     fn credentials_are_given_once_and_renewed_in_time() {
         let clock = Arc::new(ManualClock::new(UNIX_MS));

@@ -13,7 +13,7 @@ use tonic::Status;
 pub(crate) struct Sources(Arc<Mutex<Gateways>>);
 
 impl Sources {
-    /// Notes that a gateway asked in this term, and lists all that ask.
+    /// Records that a gateway polled in this term, and lists all polling gateways.
     pub(super) fn ask(
         &self,
         request: &pb::EventSourcesRequest,

@@ -1,6 +1,6 @@
-//! Certificates of nodes: tokens that are made and used, and requests that are signed. The table in
-//! `hearth_node::tls::access` has the operations of each caller. `state::tokens` decides whether a
-//! token is valid.
+//! Node certificates: creating and redeeming tokens, and signing requests. The table in
+//! `hearth_node::tls::access` lists the operations of each caller. `state::tokens` decides whether
+//! a token is valid.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ use super::readers::Readers;
 use crate::state::command::Command;
 use crate::state::tokens::Joining;
 
-/// Longest life of a token. A token is for a node that starts soon, and is not to be kept.
+/// Maximum lifetime of a token. A token is for a node that starts soon, and is not to be kept.
 const TTL_MAX: Duration = Duration::from_secs(7 * 86_400);
 /// Random bytes of a token's secret.
 const SECRET_BYTES: usize = 32;
@@ -87,18 +87,18 @@ impl TrustService {
         }
     }
 
-    /// Checks the token of a node that joins. Any client that reaches this port may ask, and must
-    /// not fill the log with invented tokens. No node takes the name of an existing node, unless
-    /// the token allows it.
+    /// Checks the token of a node that joins. Any client that reaches this port may call this, and
+    /// must not fill the log with made-up tokens. No node takes the name of an existing node,
+    /// unless the token allows it.
     async fn check_token(&self, name: &NodeName, joining: &Joining<'_>) -> Result<()> {
-        // The token may have been made a moment ago at another controller.
+        // The token may have been created a moment ago at another controller.
         self.operations.barrier().await?;
         let is_known = self.is_there(name.role, name.id);
         let consensus = &self.operations.consensus;
         consensus.read(|m| m.state().join_tokens.check(joining, is_known))
     }
 
-    /// Refuses a further certificate to a removed or forgotten node.
+    /// Denies certificate renewal to a removed or forgotten node.
     fn check_renewal(&self, name: &NodeName) -> Result<(), Status> {
         let advice = match name.role {
             NodeRole::Gateway | NodeRole::Operator => return Ok(()),
@@ -235,8 +235,8 @@ impl Trust for TrustService {
                 "a join token is good for up to 7 days",
             ));
         }
-        // A node that joins sees the chain that controllers show, so the token has the pin of that
-        // chain.
+        // A node that joins sees the chain that controllers present, so the token has the pin of
+        // that chain.
         let (_, pin) = self
             .tls
             .certificate()

@@ -24,7 +24,8 @@ struct EncryptedMetadata<Text> {
     accounts: Vec<AccountId>,
 }
 
-/// Returns the purpose of a chunk. Chunks cannot be reordered, dropped or taken from another backup.
+/// Returns the encryption context of a chunk. Chunks cannot be reordered, dropped or taken from
+/// another backup.
 fn purpose(id: &str, number: usize, count: usize) -> String {
     format!("backup\n{id}\n{number}\n{count}")
 }

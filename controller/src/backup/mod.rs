@@ -1,5 +1,5 @@
-//! Backups: one file with the metadata of one applied index and every code blob that it names. The
-//! file is a plain tar:
+//! Backups: one file with the metadata of one applied index and every code blob that it references.
+//! The file is a plain tar:
 //!
 //! ```text
 //! manifest.json     format, cluster, index, and path, bytes and SHA-256 of each member below
@@ -29,7 +29,7 @@ pub use read::{VerifyError, verify};
 pub use restore::{NewCluster, RestoreError, Restored, restore};
 pub(crate) use stream::{Taken, file};
 
-/// The version of the file's layout. A newer version is refused.
+/// The version of the file's layout. A newer version is rejected.
 pub const FORMAT_VERSION: u32 = 1;
 /// Size of a tar block, bytes. A header has one block, and content is filled up to whole blocks.
 const BLOCK_BYTES: usize = 512;
@@ -56,7 +56,7 @@ pub struct Manifest {
     pub applied_index: u64,
     /// The term of the leader at that time.
     pub term: u64,
-    /// The time when the backup was begun, milliseconds since 1970.
+    /// The time when the backup was started, milliseconds since 1970.
     pub taken_at_ms: u64,
     /// The release that wrote the file.
     pub written_by: String,
@@ -124,13 +124,13 @@ impl Manifest {
     }
 }
 
-/// The reasons why a backup could not be made.
+/// The reasons why a backup could not be created.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum BackupError {
     /// A blob cannot be read.
     #[error("a blob cannot be read")]
     Blob(#[source] BlobError),
-    /// The size of a blob differs from the size in the functions that name it.
+    /// The size of a blob differs from the size in the functions that reference it.
     #[error("blob {digest} has {found} bytes, functions say {expected}")]
     Size {
         digest: Digest,
@@ -140,7 +140,7 @@ pub(crate) enum BackupError {
 }
 
 /// Returns a tar header. All fields except path and length are fixed, so that the same content
-/// always makes the same file.
+/// always produces the same file.
 fn header(path: &str, bytes: u64) -> [u8; BLOCK_BYTES] {
     let mut header = tar::Header::new_ustar();
     header

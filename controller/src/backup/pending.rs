@@ -1,4 +1,4 @@
-//! The second half of a restoration. `hearth restore` has no key, so it stores the metadata as the
+//! The second half of a restore. `hearth restore` has no key, so it stores the metadata as the
 //! backup has it. The controller decrypts it at its first start and creates its log from it.
 
 use std::fs::{self, File};
@@ -19,11 +19,11 @@ use crate::raft::{self, Machine as _};
 
 /// The file in the data directory: one line of JSON, and then the metadata.
 const FILE: &str = "restore.pending";
-/// Number of log indexes that stay free after the backup's. Nodes of the old cluster may remember
-/// changes that were made after the backup, and their indexes are in this range. So no number of
-/// the restored cluster has two meanings.
+/// Number of log indexes that are skipped after the backup's. Nodes of the old cluster may remember
+/// changes that were committed after the backup, and their indexes are in this range. So no index
+/// of the restored cluster has two meanings.
 const INDEX_GAP: u64 = 1 << 40;
-/// Number of terms that stay free, for the same reason.
+/// Number of terms that are skipped, for the same reason.
 const TERM_GAP: u64 = 1 << 32;
 
 /// A restored backup that no controller has loaded yet. All methods block.
@@ -31,7 +31,7 @@ const TERM_GAP: u64 = 1 << 32;
 pub(crate) struct Pending {
     pub(super) node_id: u64,
     pub(super) cluster_id: String,
-    /// Whether the cluster has another id than the one of the backup.
+    /// Whether the cluster's id differs from the backup's.
     pub(super) is_new_cluster: bool,
     pub(super) addr: String,
     /// The term of the backup.
@@ -63,7 +63,7 @@ impl Pending {
         write_atomic(&path, &content, 0o600).map_err(failed(&path))
     }
 
-    /// Returns the pending restoration of a data directory, if it has one.
+    /// Returns the pending restore of a data directory, if it has one.
     pub(crate) fn load(dir: &Path) -> Result<Option<Self>, RestoreError> {
         let path = dir.join(FILE);
         let mut content = match fs::read(&path) {

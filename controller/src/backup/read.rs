@@ -35,7 +35,7 @@ pub enum VerifyError {
     Inconsistent(String),
 }
 
-/// The manifest, and the place in the file where each of its members begins.
+/// The manifest, and the file offset where each of its members starts.
 #[derive(Debug)]
 pub(super) struct Contents {
     pub(super) manifest: Manifest,

@@ -1,6 +1,6 @@
-//! The restoration of a backup into the data directory of a single controller. Functions, quotas
-//! and tags are kept. Workers, their permits, and the other controllers are not kept, since they
-//! belonged to the lost cluster. The controller's first start completes the work ([`Pending`]).
+//! Restores a backup into the data directory of a single controller. Functions, quotas and tags are
+//! kept. Workers, their permits, and the other controllers are not kept, since they belonged to the
+//! lost cluster. The controller's first start completes the work ([`Pending`]).
 
 use std::fs;
 use std::io::{self, SeekFrom};
@@ -17,7 +17,7 @@ use crate::blobs::{BlobError, BlobStore as _, BlobStream, CHUNK_BYTES, Digest, L
 use crate::encryption::KEY_ADVICE;
 use crate::raft::{self, SeedError};
 
-/// The new cluster that is made from a backup: one controller.
+/// The new cluster that is created from a backup: one controller.
 #[derive(Clone, Debug)]
 pub struct NewCluster {
     /// The controller's data directory, which must be empty or not exist.
@@ -30,7 +30,7 @@ pub struct NewCluster {
     pub addr: String,
 }
 
-/// The result of a restoration.
+/// The result of a restore.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Restored {
     /// The backup's manifest.
@@ -76,9 +76,9 @@ pub enum RestoreError {
     Seed(#[source] SeedError),
 }
 
-/// Checks the whole of `file`, and makes a controller's data directory from it. `progress` gets the
-/// finished bytes and all bytes, first for the check, then for the blobs. After an error nothing is
-/// left in the directory.
+/// Checks the whole of `file`, and creates a controller's data directory from it. `progress` gets
+/// the finished bytes and all bytes, first for the check, then for the blobs. After an error
+/// nothing is left in the directory.
 pub async fn restore(
     file: &Path,
     new: &NewCluster,
@@ -201,7 +201,7 @@ fn is_vacant(dir: &Path) -> io::Result<bool> {
 }
 
 /// Removes the contents of the directory. It was empty before, so everything in it is from this
-/// restoration.
+/// restore.
 fn clear(dir: &Path, existed: bool) {
     let removed = fs::remove_dir_all(dir).and_then(|()| match existed {
         true => fs::create_dir(dir),

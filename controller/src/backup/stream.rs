@@ -1,5 +1,5 @@
-//! The bytes of a backup on their way to the caller. Besides the metadata, never more than a piece
-//! of a blob is in memory. The permission to make a backup is checked elsewhere.
+//! Streams a backup to the caller. Besides the metadata, at most one chunk of a blob is in memory.
+//! Authorization is checked elsewhere.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,10 +15,10 @@ use super::{BackupError, FORMAT_VERSION, MANIFEST, Manifest, Member, header, pad
 use crate::blobs::{BlobStore, CHUNK_BYTES, Digest};
 use crate::raft::WriteSnapshot;
 
-/// Pieces of a file.
+/// Chunks of a file.
 type Pieces = BoxStream<'static, Result<Bytes, BackupError>>;
 
-/// The metadata and its facts, all from the same moment.
+/// The metadata and the information about it, all captured at the same moment.
 pub(crate) struct Taken {
     pub(crate) cluster_id: String,
     pub(crate) region: String,
@@ -29,12 +29,12 @@ pub(crate) struct Taken {
     pub(crate) functions: u64,
     /// The function that writes the replicated state in the form of snapshots.
     pub(crate) metadata: WriteSnapshot,
-    /// The blobs that functions name, with their lengths.
+    /// The blobs that functions reference, with their lengths.
     pub(crate) blobs: BTreeMap<Digest, u64>,
 }
 
-/// Returns the length of the file and its content. A thread that may block writes the metadata,
-/// since many functions take long.
+/// Returns the length of the file and its content. The metadata is written on a blocking thread,
+/// since that is slow with many functions.
 pub(crate) async fn file(
     taken: Taken,
     store: Arc<dyn BlobStore>,

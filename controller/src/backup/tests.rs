@@ -104,7 +104,7 @@ async fn a_backup_comes_back_whole_and_is_a_tar() {
     assert_eq!(paths, expected);
 }
 
-/// The writing takes long, and the leader has to answer other requests meanwhile.
+/// Writing is slow, and the leader has to serve other requests meanwhile.
 #[tokio::test]
 async fn metadata_is_written_on_another_thread() {
     let dir = tempfile::tempdir().unwrap();
@@ -138,7 +138,7 @@ async fn a_flipped_bit_anywhere_and_a_truncation_are_noticed() {
     assert!(checked(&path, &good).is_ok());
 }
 
-/// Returns a file with the right digest, which must still be refused.
+/// Returns a file with the right digest, which must still be rejected.
 fn signed(mut content: Vec<u8>) -> Vec<u8> {
     content.truncate(content.len() - TAIL_BYTES);
     let tail = tail(Sha256::new_with_prefix(&content));

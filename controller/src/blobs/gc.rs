@@ -1,6 +1,6 @@
-//! The garbage collection of blobs that nothing refers to any more. A blob is put before the
-//! command that names it is committed. So a command may still be about to name a young blob, and
-//! only blobs older than a grace period are deleted.
+//! Garbage collection of unreferenced blobs. A blob is uploaded before the command that references
+//! it is committed. A recent blob may therefore be about to be referenced, so only blobs older than
+//! a grace period are deleted.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime};
@@ -31,7 +31,7 @@ pub fn plan_gc(
 
 /// Lists `store`, then calls `referenced`, then deletes the blobs without a reference. `referenced`
 /// must read after a linearizable read barrier. It is called only after the listing, so that it
-/// sees every reference made before a listed blob is judged. `grace` must be longer than the
+/// sees every reference created before a listed blob is evaluated. `grace` must be longer than the
 /// longest time between a put and its command.
 pub async fn collect<R>(
     store: &dyn BlobStore,
@@ -53,7 +53,7 @@ where
     for info in listed.iter().filter(|info| planned.contains(&info.digest)) {
         match store.delete_unchanged(info).await {
             Ok(true) => collected.deleted.push(info.digest),
-            // The blob was put again, and a command is about to name it.
+            // The blob was put again, and a command is about to reference it.
             Ok(false) => {}
             Err(error) => {
                 tracing::warn!(digest = %info.digest, %error, "an unreferenced blob cannot be deleted");

@@ -18,13 +18,14 @@ use super::{BlobError, BlobInfo, BlobStore, BlobStream, CHUNK_BYTES, Digest};
 
 /// The directory of unfinished files; it is emptied on open.
 const TEMPORARY: &str = "tmp";
-/// The directory of corrupted files. They stay there until an operator looks at them.
+/// The directory of corrupted files. They stay there until an operator inspects them.
 const QUARANTINE: &str = "quarantine";
 
 /// The space that blobs leave free on their disk, bytes. The Raft logs are on the same disk, and a
-/// log that cannot be written ends the controller. There is room for the snapshots of both groups.
+/// log that cannot be written terminates the controller. There is room for the snapshots of both
+/// groups.
 const RESERVE_BYTES: u64 = 1024 * 1024 * 1024;
-/// The divisor for a small disk: only this part of it stays free.
+/// The divisor for a small disk: only this fraction of it stays free.
 const RESERVE_PART: u64 = 20;
 
 /// A directory of blobs. Clones share it.
@@ -34,14 +35,15 @@ pub struct LocalBlobs {
     /// A counter that makes the names of unfinished files unique within this process. The directory
     /// has one owner.
     next: Arc<AtomicU64>,
-    /// The lock for giving a file its name, making it look new, and deleting it for its age.
+    /// The lock for renaming a file into place, refreshing its modification time, and deleting it
+    /// because of its age.
     naming: Arc<Mutex<()>>,
     /// The size of the space that stays free, bytes.
     reserve: u64,
 }
 
 impl LocalBlobs {
-    /// Opens or makes the directory, and removes the remains of interrupted writes. Blocks.
+    /// Opens or creates the directory, and removes the remains of interrupted writes. Blocks.
     pub fn open(dir: impl Into<PathBuf>) -> Result<Self, BlobError> {
         let dir = dir.into();
         let prepare = || {
@@ -75,7 +77,7 @@ impl LocalBlobs {
         self.dir.join(TEMPORARY).join(format!("{digest}.{number}"))
     }
 
-    /// Writes, checks and syncs a new file, then gives it its name.
+    /// Writes, checks and syncs a new file, then renames it into place.
     async fn write(&self, expected: Digest, mut content: BlobStream) -> Result<(), BlobError> {
         let path = self.temporary(expected);
         let mut unfinished = Unfinished::create(path, expected).await?;
@@ -92,7 +94,7 @@ impl LocalBlobs {
         unfinished.finish(self.path(expected), naming).await
     }
 
-    /// Returns the next piece, or `None` at the end. Blocks.
+    /// Returns the next chunk, or `None` at the end. Blocks.
     fn read(&self, digest: Digest, file: &mut File) -> io::Result<Option<Bytes>> {
         let mut chunk = Vec::with_capacity(CHUNK_BYTES);
         let piece = u64::try_from(CHUNK_BYTES).unwrap_or(u64::MAX);
@@ -160,7 +162,7 @@ impl Unfinished {
         .await
     }
 
-    /// Writes a piece, if at least `reserve` bytes of the disk stay free.
+    /// Writes a chunk, if at least `reserve` bytes of the disk stay free.
     async fn write(&mut self, chunk: Bytes, reserve: u64) -> Result<(), BlobError> {
         let Some(mut file) = self.file.take() else {
             let error = io::Error::other("an earlier write failed");
@@ -255,8 +257,8 @@ async fn blocking<T: Send + 'static>(
 impl BlobStore for LocalBlobs {
     async fn put_stream(&self, expected: Digest, content: BlobStream) -> Result<(), BlobError> {
         if self.exists(expected).await? {
-            // The existing copy is read first. A corrupted copy is written again. A good one is
-            // made to look new, for the grace period of the garbage collection.
+            // The existing copy is read first. A corrupted copy is written again. A good one gets a
+            // new modification time, to restart the grace period of the garbage collection.
             let mut known = self.get_stream(expected).await?;
             while let Some(chunk) = known.next().await {
                 if chunk.is_err() {
@@ -331,7 +333,7 @@ impl BlobStore for LocalBlobs {
     }
 }
 
-/// Makes a file look new. Its content does not change.
+/// Refreshes a file's modification time. Its content does not change.
 fn touch(path: &Path) -> io::Result<()> {
     #[expect(
         clippy::disallowed_methods,

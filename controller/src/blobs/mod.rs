@@ -34,10 +34,10 @@ pub use service::BlobPeerService;
 /// and a packed one is smaller.
 pub const MAX_BLOB_BYTES: u64 = 256 * 1024 * 1024;
 
-/// Size of the pieces in which blobs are sent and read, bytes.
+/// Size of the chunks in which blobs are sent and read, bytes.
 pub const CHUNK_BYTES: usize = 128 * 1024;
 
-/// The content of a blob on its way. An error item ends the stream.
+/// A stream of blob content. An error item ends the stream.
 pub type BlobStream = Pin<Box<dyn Stream<Item = Result<Bytes, BlobError>> + Send>>;
 
 /// The SHA-256 of a blob's content, which is the blob's name.
@@ -50,7 +50,7 @@ impl Digest {
         Self(Sha256::digest(content).into())
     }
 
-    /// Makes a digest from its 32 bytes.
+    /// Creates a digest from its 32 bytes.
     pub const fn from_bytes(bytes: [u8; 32]) -> Self {
         Self(bytes)
     }
@@ -108,7 +108,7 @@ pub enum BlobError {
     /// The bytes do not match the digest; nothing was stored.
     #[error("content has digest {actual}, not {expected}")]
     Mismatch {
-        /// The digest that the caller named.
+        /// The digest that the caller specified.
         expected: Digest,
         /// The digest of the bytes.
         actual: Digest,
@@ -134,10 +134,10 @@ pub enum BlobError {
         stored: usize,
         /// The number of controllers that must have it.
         needed: usize,
-        /// The answers of the others.
+        /// The responses of the other controllers.
         detail: String,
     },
-    /// Too few controllers answered to be sure that no majority has the blob.
+    /// Too few controllers responded to be sure that no majority has the blob.
     #[error("too few controllers answer to say whether blob {0} exists")]
     Unsure(Digest),
     /// The disk or the store failed.
@@ -160,17 +160,17 @@ pub enum BlobError {
     },
 }
 
-/// A store for blobs. A put of an existing blob succeeds without a look at the content, and makes
-/// the copy look new. A deletion of a missing blob succeeds too.
+/// A store for blobs. A put of an existing blob succeeds without checking the content, and
+/// refreshes the copy's modification time. A deletion of a missing blob succeeds too.
 #[async_trait]
 pub trait BlobStore: Send + Sync + fmt::Debug + 'static {
     /// Stores `content` under `expected`. After success the blob survives a crash of the store.
     /// After an error no part of it is ever visible.
     async fn put_stream(&self, expected: Digest, content: BlobStream) -> Result<(), BlobError>;
 
-    /// Returns the content. The bytes are checked while they pass. A stream that ends without an
-    /// error item was whole and correct. After [`BlobError::Corrupted`] the caller must discard all
-    /// bytes.
+    /// Returns the content. The bytes are checked as they are streamed. A stream that ends without
+    /// an error item was complete and correct. After [`BlobError::Corrupted`] the caller must
+    /// discard all bytes.
     async fn get_stream(&self, digest: Digest) -> Result<BlobStream, BlobError>;
 
     /// Whether a copy exists. Its content is not checked.
@@ -181,7 +181,7 @@ pub trait BlobStore: Send + Sync + fmt::Debug + 'static {
 
     /// Removes the blob, unless it was put again since it was listed as `info`. Returns whether it
     /// was removed. This is for garbage collection, which must not delete a blob that a command is
-    /// about to name.
+    /// about to reference.
     async fn delete_unchanged(&self, info: &BlobInfo) -> Result<bool, BlobError>;
 
     /// Returns all blobs, in the order of their digests.
@@ -208,7 +208,7 @@ pub(crate) async fn collect(mut stream: BlobStream) -> Result<Bytes, BlobError> 
     Ok(content.into())
 }
 
-/// Returns `content` as a stream of pieces of [`CHUNK_BYTES`].
+/// Returns `content` as a stream of chunks of [`CHUNK_BYTES`].
 pub fn in_chunks(content: Bytes) -> BlobStream {
     stream::unfold(content, |mut rest| async move {
         if rest.is_empty() {

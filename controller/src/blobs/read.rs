@@ -1,5 +1,5 @@
-//! The check of bytes on their way. The stream ends with an error unless all its bytes together
-//! have the right digest. The source of the bytes is not known here.
+//! Verifies streamed bytes. The stream ends with an error unless its content has the expected
+//! digest. This module is independent of the source of the bytes.
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt, stream};
@@ -15,7 +15,7 @@ pub(super) struct Check {
 }
 
 impl Check {
-    /// Adds the next piece. Returns an error once there are too many bytes.
+    /// Adds the next chunk. Returns an error once there are too many bytes.
     pub(super) fn add(&mut self, chunk: &[u8]) -> Result<(), BlobError> {
         self.length += chunk.len() as u64;
         if self.length > MAX_BLOB_BYTES {
@@ -33,7 +33,7 @@ impl Check {
     }
 }
 
-/// Passes `content` on and checks it. `on_corruption` runs if the digest is wrong.
+/// Forwards `content` and verifies it. `on_corruption` runs if the digest is wrong.
 pub(super) fn checked(
     digest: Digest,
     content: impl Stream<Item = Result<Bytes, BlobError>> + Send + 'static,

@@ -24,10 +24,10 @@ use crate::raft::{Consensus, Dialer, Machine};
 
 /// Deadline of one transfer: 256 MiB at a few MB per second.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(120);
-/// Deadline of a question.
+/// Deadline for a query to a peer.
 const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The present controllers with id and address, this one included.
+/// The current controllers with id and address, this one included.
 pub trait BlobPeers: Send + Sync + fmt::Debug + 'static {
     /// Returns all controllers that count for a majority.
     fn controllers(&self) -> BTreeMap<u64, String>;
@@ -52,7 +52,7 @@ pub struct ReplicatedBlobs {
 }
 
 impl ReplicatedBlobs {
-    /// Makes the store of controller `node_id`.
+    /// Creates the store of controller `node_id`.
     pub fn new(
         node_id: u64,
         cluster_id: impl Into<String>,
@@ -121,7 +121,7 @@ impl ReplicatedBlobs {
     }
 
     /// Returns the blob from one peer, unchecked. Returns `None` if the peer does not have it or
-    /// does not answer.
+    /// does not respond.
     async fn fetch(&self, address: &str, digest: Digest) -> Option<BlobStream> {
         let request = with_deadline(
             pb::GetBlobRequest {
@@ -174,7 +174,7 @@ impl ReplicatedBlobs {
         Err(BlobError::NotFound(digest))
     }
 
-    /// Returns a peer's answer whether it has the blob, or `None` without an answer.
+    /// Returns whether a peer has the blob, or `None` if it does not respond.
     async fn has(&self, address: &str, digest: Digest) -> Option<bool> {
         let request = with_deadline(
             pb::HasBlobRequest {
@@ -189,7 +189,7 @@ impl ReplicatedBlobs {
     }
 }
 
-/// Returns the messages of a put. A corrupted copy ends the stream early, and the peer then refuses
+/// Returns the messages of a put. A corrupted copy ends the stream early, and the peer then rejects
 /// the blob.
 fn put_parts(start: pb::BlobStart, content: BlobStream) -> PutParts {
     use pb::put_blob_request::Part;
@@ -225,7 +225,7 @@ fn with_deadline<T>(message: T, timeout: Duration) -> Request<T> {
 #[async_trait]
 impl BlobStore for ReplicatedBlobs {
     /// Succeeds once a majority of the controllers has the blob. The other copies are still being
-    /// made then. If one fails, it is repaired at its first read.
+    /// written then. If one fails, it is repaired at its first read.
     async fn put_stream(&self, expected: Digest, content: BlobStream) -> Result<(), BlobError> {
         // This controller stores the blob first, so that the peers' copies are made from a checked
         // one.
@@ -240,7 +240,7 @@ impl BlobStore for ReplicatedBlobs {
             .into_values()
             .map(|address| {
                 let store = self.clone();
-                // A task of its own also makes the copies beyond the majority.
+                // A separate task also completes the copies beyond the majority.
                 tokio::spawn(async move { store.put_at(address, expected).await })
             })
             .collect();
@@ -282,8 +282,8 @@ impl BlobStore for ReplicatedBlobs {
         }
     }
 
-    /// Whether any controller has a copy. The answer is no only when so many controllers have none
-    /// that no majority can have the blob.
+    /// Whether any controller has a copy. The result is false only when so many controllers have
+    /// none that no majority can have the blob.
     async fn exists(&self, digest: Digest) -> Result<bool, BlobError> {
         if self.local.exists(digest).await? {
             return Ok(true);

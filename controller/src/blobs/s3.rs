@@ -30,10 +30,10 @@ const SINGLE_PUT_BYTES: usize = 5 * 1024 * 1024;
 /// Name of the object with the id of the cluster that the blobs belong to. It is beside the blobs.
 pub(crate) const OWNER: &str = "hearth-owner";
 
-/// The address of the bucket and the access to it.
+/// The bucket's location and credentials.
 #[derive(Clone)]
 pub struct S3Options {
-    /// The address `https://host[:port]`, or `None` for AWS itself.
+    /// The endpoint `https://host[:port]`, or `None` for AWS itself.
     pub endpoint: Option<String>,
     /// The region; many stores accept any.
     pub region: String,
@@ -68,7 +68,7 @@ pub struct ObjectBlobs {
 }
 
 impl ObjectBlobs {
-    /// Makes a store of blobs in an S3 bucket. It connects at its first use.
+    /// Creates a blob store in an S3 bucket. It connects at its first use.
     pub fn s3(options: &S3Options) -> Result<Self, BlobError> {
         let client = ClientOptions::new()
             .with_timeout(REQUEST_TIMEOUT)
@@ -102,7 +102,7 @@ impl ObjectBlobs {
         Ok(Self::over(Arc::new(store), &options.prefix))
     }
 
-    /// Makes a store of blobs in any object store.
+    /// Creates a blob store in any object store.
     pub fn over(store: Arc<dyn ObjectStore>, prefix: &str) -> Self {
         Self {
             store,
@@ -190,8 +190,8 @@ impl ObjectBlobs {
     }
 }
 
-/// Whether the store reports that it does not support conditions. S3-compatible stores do so by
-/// status 501, which the client returns only as text.
+/// Whether the store reports that it does not support conditional requests. S3-compatible stores do
+/// so by status 501, which the client returns only as text.
 fn has_no_conditions(error: &object_store::Error) -> bool {
     match error {
         object_store::Error::NotImplemented { .. } => true,
@@ -243,9 +243,9 @@ impl BlobStore for ObjectBlobs {
         let object = self.store.get(&self.key(digest)).await;
         let chunks = object.map_err(failed(digest, "get"))?.into_stream();
         let chunks = chunks.map_err(move |error| failed(digest, "read")(error));
-        // The store's client decides on the length of its pieces, but messages have a limit.
+        // The store's client chooses its chunk size, but messages have a limit.
         let chunks = chunks.map_ok(in_chunks).try_flatten();
-        // The store's operator has to look at a corrupted blob; a new put replaces it.
+        // The store's operator has to inspect a corrupted blob; a new put replaces it.
         Ok(checked(digest, chunks, move || {
             tracing::error!(%digest, "blob is corrupted in the object store");
         }))
@@ -267,7 +267,7 @@ impl BlobStore for ObjectBlobs {
     }
 
     /// Removes the blob, but without a condition, since the store has no conditional delete. A put
-    /// between the question and the deletion is lost. This can happen in one round trip, once per
+    /// between the check and the deletion is lost. This can happen in one round trip, once per
     /// unreferenced blob older than the grace period.
     async fn delete_unchanged(&self, info: &BlobInfo) -> Result<bool, BlobError> {
         match self.store.head(&self.key(info.digest)).await {

@@ -1,5 +1,5 @@
-//! This controller's answers about its own blobs, to other controllers and to workers. It also
-//! returns the blobs of a store that all controllers share, since workers do not know that store.
+//! Serves this controller's own blobs to other controllers and to workers. It also returns the
+//! blobs of a store that all controllers share, since workers do not know that store.
 
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt, stream};
@@ -11,9 +11,9 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::{BlobError, BlobStore, BlobStream, Digest, LocalBlobs, ObjectBlobs};
 
-/// Largest piece from a caller, bytes.
+/// Largest chunk from a caller, bytes.
 pub(super) const MAX_CHUNK_BYTES: usize = 256 * 1024;
-/// Largest message, bytes: a piece and its framing.
+/// Largest message, bytes: a chunk and its framing.
 pub(super) const MAX_MESSAGE_BYTES: usize = MAX_CHUNK_BYTES + 4 * 1024;
 
 /// The blob service of one controller.
@@ -120,8 +120,8 @@ impl BlobPeer for BlobPeerService {
     }
 }
 
-/// Returns the pieces after the start. An incomplete stream ends in an error, so nothing of it is
-/// stored.
+/// Returns the chunks after the start message. An incomplete stream ends in an error, so nothing of
+/// it is stored.
 fn received(digest: Digest, parts: Streaming<pb::PutBlobRequest>) -> BlobStream {
     use pb::put_blob_request::Part;
     stream::try_unfold(parts, move |mut parts| async move {

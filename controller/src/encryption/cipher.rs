@@ -58,7 +58,7 @@ impl Cipher {
         Ok(value)
     }
 
-    /// Decrypts a value in place. The error for a changed value is [`io::ErrorKind::InvalidData`].
+    /// Decrypts a value in place. The error for a tampered value is [`io::ErrorKind::InvalidData`].
     pub(super) fn decrypt(&self, context: &[u8], mut value: Vec<u8>) -> io::Result<Vec<u8>> {
         if !value.starts_with(&self.marker) {
             return Ok(value);

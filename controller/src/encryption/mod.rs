@@ -1,5 +1,5 @@
-//! Encryption at rest (docs/internals/adr/0042). All Raft groups write their logs and snapshots through one
-//! [`Storage`], and [`wrap`] encrypts everything that passes it.
+//! Encryption at rest (docs/internals/adr/0042). All Raft groups write their logs and snapshots
+//! through one [`Storage`], and [`wrap`] encrypts everything that passes through it.
 //!
 //! Each controller has a random data key in the file `data.key`, encrypted with the cluster's key.
 //! After a change of the cluster's key, only that file is written again.

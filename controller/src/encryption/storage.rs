@@ -1,5 +1,5 @@
-//! The storage that encrypts the values of logs and the contents of files. The marks of a log stay
-//! plain text: they have votes, indexes and the ids of the node and the cluster.
+//! The storage that encrypts the values of logs and the contents of files. The markers of a log
+//! stay in plaintext: they hold votes, indexes and the ids of the node and the cluster.
 
 use std::io;
 use std::ops::Range;
@@ -10,7 +10,7 @@ use std::time::Duration;
 use super::cipher::Cipher;
 use crate::raft::storage::{Files, LogChange, LogEngine, LogKey, LogValues, Storage};
 
-/// The context of files. It does not have their names, since files are renamed.
+/// The context of files. It does not include their names, since files are renamed.
 const FILE_CONTEXT: &[u8] = b"file";
 
 /// A [`Storage`], a [`LogEngine`] or [`Files`] with encryption.

@@ -1,4 +1,4 @@
-//! Capacity for gateways: needs are planned, grants are committed, and workers are informed. The
+//! Capacity for gateways: plans capacity requests, commits grants and notifies workers. The
 //! decisions are in `hearth_core::permits`.
 
 use std::collections::BTreeSet;
@@ -21,28 +21,28 @@ use crate::reconcile::observed::Observed;
 use crate::state::command::Command;
 use crate::state::reply::Reply;
 
-/// The numbers of a pool's holders, and of other workers, that a decision checks first. Most pools
-/// have no more holders, and permits can be spread over far fewer workers. All workers are checked
-/// only when these are not enough.
+/// How many of a pool's permit holders, and how many other workers, a decision checks first. Most
+/// pools have no more holders than this, and permits can be spread over far fewer workers. All
+/// workers are checked only when these are not enough.
 const HOLDERS_LOOKED_AT: usize = 64;
 const OTHERS_LOOKED_AT: usize = 32;
 /// The number of waiting invocations for each further worker that is checked. So a large burst is
 /// spread over more workers.
 const WAITING_EACH: u32 = 32;
 
-/// The result of planning a need.
+/// The result of planning a capacity request.
 enum Planned {
     NotFound,
     Grow {
         pool: PoolKey,
         plan: GrowPlan,
-        /// Workers that have not reported a share yet. They may have room by now.
+        /// Workers that have not reported a share yet. They may have capacity by now.
         unreported: Vec<NodeId>,
     },
 }
 
 /// Returns the workers with a session that have not reported a share yet. They matter before a
-/// gateway gets the answer that no permit is left.
+/// gateway is told that no permit is left.
 fn unreported(
     table: &GrantTable,
     need: &Need,
@@ -63,9 +63,9 @@ fn unreported(
     shares.map(|(worker, _)| worker).collect()
 }
 
-/// Whether a holder may soon have free permits. A draining worker gives back its unused permits. A
+/// Whether a holder may soon have free permits. A draining worker releases its unused permits. A
 /// worker that lost its connection, or has not found this leader yet, may have some. Permits that a
-/// worker has given back are free after their commit, unless the limit has fallen.
+/// worker has released are free after their commit, unless the limit has fallen.
 fn may_spare(
     (worker, granted): (NodeId, Granted),
     (table, pool): (&GrantTable, &PoolKey),
@@ -106,8 +106,8 @@ impl Term {
         reply: oneshot::Sender<pb::NeedCapacityReply>,
     ) {
         self.deps.metrics.needs.inc();
-        // A waiting gateway asks through several controllers. After the first answer it cancels the
-        // other questions.
+        // A waiting gateway asks through several controllers. After the first response it cancels
+        // the other requests.
         if reply.is_closed() {
             return;
         }
@@ -124,7 +124,7 @@ impl Term {
             reply,
             until: self.now().plus(NEED_DEADLINE_MS),
         };
-        // Gateways of earlier releases name no version.
+        // Gateways of earlier releases specify no version.
         let version = Version::try_from(request.version).unwrap_or(Version::Latest);
         let key = (account, function, version);
         let now = self.now();
@@ -134,7 +134,7 @@ impl Term {
         }
     }
 
-    /// Plans all open questions.
+    /// Plans all pending requests.
     pub(super) fn plan_needs(&mut self) {
         let now = self.now();
         for (key, wanted) in self.needs.plannable(now) {
@@ -181,7 +181,7 @@ impl Term {
                 count: wanted,
                 pool,
             };
-            // A function that may not run at all is refused, however many permits workers hold.
+            // A function that may not run at all is rejected, however many permits workers hold.
             let may_run = table.limit(&need.pool) > Some(0);
             let ejected = ejected.filter(|_| may_run).unwrap_or_default();
             let holders = || table.shares(&need.pool).map(|(worker, _)| worker);
@@ -237,7 +237,7 @@ impl Term {
                 self.push_urgent(changes);
                 self.needs.await_grant(key, pool, now);
             }
-            // These workers have given their idle permits back since their reports.
+            // These workers have released their idle permits since their reports.
             GrowPlan::UseIdle(workers) if workers.iter().all(is_changing) => {
                 self.needs.await_change(key, pool, now);
             }
@@ -272,8 +272,8 @@ impl Term {
         }
     }
 
-    /// Names the workers to gateways that they have not refused. The other gateways get the answer
-    /// that the limit is reached, since a refusal is newer than a report.
+    /// Returns the workers to each gateway that they have not rejected. The other gateways are told
+    /// that the limit is reached, since a rejection is newer than a report.
     fn answer_with(&mut self, key: &NeedKey, pool: &PoolKey, workers: &[NodeId]) {
         let throttled = &self.deps.metrics.throttled;
         self.needs.answer(key, |waiter| {
@@ -284,7 +284,7 @@ impl Term {
                 .collect();
             if left.is_empty() {
                 throttled.inc();
-                // If no worker refused, all permits are in use.
+                // If no worker rejected the request, all permits are in use.
                 tracing::debug!(%pool, refused = workers.len(), "a gateway was notified of the limit");
                 needs::at_limit(pool)
             } else {
@@ -342,7 +342,7 @@ impl Term {
         self.push_by(Commits::push, changes);
     }
 
-    /// Adds new permits, which go before repairs.
+    /// Adds new permits, which take priority over repairs.
     pub(crate) fn push_urgent(&mut self, changes: Vec<GrantChange>) {
         self.push_by(Commits::push_urgent, changes);
     }

@@ -1,19 +1,19 @@
-//! Changes of grants on their way into the log. They are collected while one entry is being
-//! committed. So the rate of entries depends on the disk, and not on the demand.
-//! `hearth_core::permits` decides on the changes.
+//! Batches grant changes for the log. Changes accumulate while one entry is being committed, so the
+//! rate of entries depends on the disk and not on demand. `hearth_core::permits` decides on the
+//! changes.
 
 use std::collections::{BTreeSet, VecDeque};
 
 use hearth_core::ids::{NodeId, PoolKey};
 use hearth_core::permits::GrantChange;
 
-/// Highest number of changes in one entry. A change is at most about 300 bytes of JSON, an entry at
+/// Maximum number of changes in one entry. A change is at most about 300 bytes of JSON, an entry at
 /// most 64 KiB.
 const BATCH_MAX: usize = 128;
-/// Highest number of waiting changes of each kind. Beyond it the newest are refused, and the tick
+/// Maximum number of queued changes of each kind. Beyond it the newest are rejected, and the tick
 /// repeats the important ones.
 const QUEUE_MAX: usize = 65_536;
-/// Highest number of waiting changes that are searched. More wait only after an outage.
+/// Maximum number of queued changes that are searched. More are queued only after an outage.
 const LOOKED_AT_MAX: usize = 8 * BATCH_MAX;
 
 /// The queue of changes for the log.
@@ -23,7 +23,7 @@ pub(crate) struct Commits {
     /// an outage.
     urgent: VecDeque<GrantChange>,
     queue: VecDeque<GrantChange>,
-    /// The shares in the entry under way.
+    /// The shares in the in-flight entry.
     in_flight: Option<BTreeSet<(NodeId, PoolKey)>>,
 }
 
@@ -34,19 +34,19 @@ impl Commits {
     }
 
     /// Does the same as [`Self::push`], but before all changes that are not urgent. This is for new
-    /// permits alone. A larger share makes earlier changes of it invalid, and the table refuses
+    /// permits only. A larger share makes earlier changes of it invalid, and the table rejects
     /// these.
     pub(crate) fn push_urgent(&mut self, change: GrantChange) -> bool {
         push(&mut self.urgent, change)
     }
 
     /// Whether more changes wait than fit into the next entry. The results of the last tick are
-    /// then still on their way, and another tick would find them again.
+    /// then still pending, and another tick would find them again.
     pub(crate) fn is_behind(&self) -> bool {
         self.queue.len() > BATCH_MAX
     }
 
-    /// Whether a change of the share is in the entry under way, or waits for one of the next few.
+    /// Whether a change of the share is in the in-flight entry, or waits for one of the next few.
     pub(crate) fn changes(&self, worker: NodeId, pool: &PoolKey) -> bool {
         let mut next = self.queue.iter().take(LOOKED_AT_MAX);
         let share = (worker, pool.clone());
@@ -54,7 +54,7 @@ impl Commits {
             || next.any(|change| change.key() == (worker, pool))
     }
 
-    /// Returns the next entry, if there is one and none is under way. An entry names a (worker,
+    /// Returns the next entry, if there is one and none is in flight. An entry contains a (worker,
     /// pool) at most once, so a second change of a share waits for the next entry.
     pub(crate) fn next_batch(&mut self) -> Option<Vec<GrantChange>> {
         if self.in_flight.is_some() || (self.urgent.is_empty() && self.queue.is_empty()) {
@@ -82,7 +82,7 @@ impl Commits {
         Some(batch)
     }
 
-    /// Notes that the entry under way was committed or has failed.
+    /// Records that the in-flight entry was committed or has failed.
     pub(crate) fn on_done(&mut self) {
         self.in_flight = None;
     }

@@ -1,5 +1,5 @@
 //! The level of commands in the log. It rises once every member has reported that it can read more.
-//! From then on the level holds even while members are away.
+//! From then on the level holds even while members are offline.
 
 use super::term::{Done, Term};
 use crate::state::command::Command;

@@ -1,6 +1,6 @@
-//! The leader's half that is not stored: sessions of workers, permits, capacity for gateways, and
-//! reconciliation. One task owns all of it for one term of leadership. A new leader builds it from
-//! reports.
+//! The leader's soft state, which is not persisted: sessions of workers, permits, capacity for
+//! gateways, and reconciliation. One task owns all of it for one term of leadership. A new leader
+//! builds it from reports.
 //!
 //! ```text
 //!   WorkerRegistry.Session --Open, Report, Closed--+
@@ -33,14 +33,14 @@ pub(crate) use needs::NEED_DEADLINE_MS;
 pub(crate) use term::{Done, Term};
 pub(crate) use terms::{Deps, LeaderWatch, run};
 
-/// Number of events that may wait for the leader's task; further senders have to wait. The task
-/// needs a few milliseconds for them.
+/// Maximum queued events for the leader's task; further senders have to wait. The task needs a few
+/// milliseconds for them.
 const EVENTS_MAX: usize = 1_024;
-/// Number of orders that may wait for one worker's connection. A worker with more waiting orders is
-/// disconnected, and connects again.
+/// Maximum queued orders for one worker's connection. A worker with more is disconnected, and
+/// reconnects.
 pub(crate) const ORDERS_MAX: usize = 1_024;
 
-/// The times that the operator sets.
+/// Timeouts that the operator configures.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct LeaderOptions {
     pub(crate) timing: PermitTiming,
@@ -65,7 +65,7 @@ pub(crate) enum Event {
         worker: u64,
         report: pb::worker_report::Report,
     },
-    /// A session's connection ended.
+    /// A session's connection closed.
     Closed { session: u64, worker: u64 },
     /// An operator asks for the state of the workers.
     Status {
@@ -78,7 +78,7 @@ pub(crate) enum Event {
         /// The status by version.
         reply: oneshot::Sender<BTreeMap<u64, ProvisionedStatus>>,
     },
-    /// A gateway needs capacity. A dropped `reply` means: ask again.
+    /// A gateway needs capacity. A dropped `reply` means: retry.
     Need {
         request: pb::NeedCapacityRequest,
         reply: oneshot::Sender<pb::NeedCapacityReply>,

@@ -1,6 +1,6 @@
-//! Gateways that wait for capacity, grouped by version. They are answered when a worker has taken a
-//! grant, or when the limit is reached. A gateway that waits too long gets no answer. The decisions
-//! are in `hearth_core::permits`.
+//! Gateways that wait for capacity, grouped by version. They get a response when a worker has
+//! accepted a grant, or when the limit is reached. A gateway that waits too long gets no response.
+//! The decisions are in `hearth_core::permits`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,16 +10,16 @@ use hearth_proto::internal::v1 as pb;
 use pb::need_capacity_reply::Outcome;
 use tokio::sync::oneshot;
 
-/// The time after which a gateway without an answer asks again, milliseconds.
+/// The time after which a gateway without a response retries, milliseconds.
 pub(crate) const NEED_DEADLINE_MS: u64 = 2_000;
-/// The time after which a grant counts as lost if no worker has taken it, milliseconds. A new plan
-/// is then made.
+/// The time after which a grant counts as lost if no worker has accepted it, milliseconds. A new
+/// plan is then made.
 const TAKEN_WITHIN_MS: u64 = 500;
-/// The time after which a question without result is planned again, milliseconds. Workers may have
-/// reported idle permits since. After a commit of the pool, this happens at once. Each plan looks
-/// at all workers.
+/// The time after which a unresolved request is planned again, milliseconds. Workers may have
+/// reported idle permits since. After a commit of the pool, this happens at once. Each plan scans
+/// all workers.
 const LOOK_AGAIN_MS: u64 = 100;
-/// Highest number of waiting gateways, over all functions. A gateway sends one question for each
+/// Maximum number of waiting gateways, over all functions. A gateway sends one request for each
 /// function, so this limits functions x gateways.
 const WAITING_MAX: usize = 10_000;
 
@@ -27,7 +27,7 @@ const WAITING_MAX: usize = 10_000;
 /// workers.
 pub(crate) type NeedKey = (AccountId, FunctionName, Version);
 
-/// One gateway's question.
+/// One gateway's request.
 #[derive(Debug)]
 pub(crate) struct Waiter {
     pub(crate) wanted: u32,
@@ -46,7 +46,7 @@ struct Awaited {
     pool: PoolKey,
     since: MonotonicMs,
     /// Whether a grant of the pool was committed or is about to be. Otherwise no permit could be
-    /// given yet.
+    /// granted yet.
     is_grant: bool,
 }
 
@@ -72,8 +72,8 @@ impl Group {
         self.awaiting.as_ref().is_none_or(|a| a.is_late(now))
     }
 
-    /// Returns the questions that are still open. A gateway with an answer from another controller
-    /// has cancelled its question here.
+    /// Returns the requests that are still pending. A gateway with a response from another
+    /// controller has cancelled its request here.
     fn open(&self) -> impl Iterator<Item = &Waiter> {
         self.waiters.iter().filter(|w| !w.reply.is_closed())
     }
@@ -94,17 +94,17 @@ impl Group {
     }
 }
 
-/// All open questions.
+/// All pending capacity requests.
 #[derive(Debug, Default)]
 pub(crate) struct Needs {
     groups: BTreeMap<NeedKey, Group>,
-    /// The groups that wait for a change of each pool. This map follows from `groups`.
+    /// The groups that wait for a change of each pool. This map is derived from `groups`.
     awaiting: BTreeMap<PoolKey, BTreeSet<NeedKey>>,
     waiting: usize,
 }
 
 impl Needs {
-    /// Adds a question. When there are too many, the question is dropped, and the gateway notices
+    /// Adds a request. When there are too many, the request is dropped, and the gateway notices
     /// that.
     pub(crate) fn push(&mut self, key: NeedKey, waiter: Waiter) {
         if self.waiting < WAITING_MAX {
@@ -124,8 +124,8 @@ impl Needs {
         group.is_free(now).then(|| group.wanted())
     }
 
-    /// Returns the functions that can be planned now, each with its number of missing permits. Late
-    /// questions are dropped.
+    /// Returns the functions that can be planned now, each with its number of missing permits.
+    /// Expired requests are dropped.
     pub(crate) fn plannable(&mut self, now: MonotonicMs) -> Vec<(NeedKey, u32)> {
         let awaiting = &mut self.awaiting;
         self.groups.retain(|key, group| {
@@ -164,7 +164,7 @@ impl Needs {
         ejected.unwrap_or_default()
     }
 
-    /// Notes that grants of the pool are under way for this function.
+    /// Records that grants of the pool are in flight for this function.
     pub(crate) fn await_grant(&mut self, key: &NeedKey, pool: PoolKey, now: MonotonicMs) {
         let awaited = Awaited {
             pool,
@@ -174,8 +174,8 @@ impl Needs {
         self.wait(key, awaited);
     }
 
-    /// Notes that this function could get no permit of the pool yet. A share has to fall first, or
-    /// a report has to come.
+    /// Records that this function could get no permit of the pool yet. A share has to shrink first,
+    /// or a report has to arrive.
     pub(crate) fn await_change(&mut self, key: &NeedKey, pool: PoolKey, now: MonotonicMs) {
         let awaited = Awaited {
             pool,
@@ -194,7 +194,8 @@ impl Needs {
         }
     }
 
-    /// Notes that a commit for the pool is done. Groups that could get no permit are planned again.
+    /// Records that a commit for the pool is done. Groups that could get no permit are planned
+    /// again.
     pub(crate) fn on_committed(&mut self, pool: &PoolKey) {
         if let Some(keys) = self.awaiting.get_mut(pool) {
             let groups = &mut self.groups;
@@ -205,7 +206,7 @@ impl Needs {
         }
     }
 
-    /// Notes that a commit for the pool failed. Its groups are planned again.
+    /// Records that a commit for the pool failed. Its groups are planned again.
     pub(crate) fn on_commit_failed(&mut self, pool: &PoolKey) {
         for key in self.awaiting.remove(pool).unwrap_or_default() {
             if let Some(group) = self.groups.get_mut(&key) {
@@ -214,8 +215,8 @@ impl Needs {
         }
     }
 
-    /// Notes that a worker has taken a grant of the pool. The gateways that waited for a grant may
-    /// send now.
+    /// Records that a worker has accepted a grant of the pool. The gateways that waited for a grant
+    /// may send now.
     pub(crate) fn on_taken(&mut self, worker: NodeId, pool: &PoolKey) {
         for key in self.awaiting.remove(pool).unwrap_or_default() {
             let group = self.groups.get_mut(&key);
@@ -225,7 +226,7 @@ impl Needs {
         }
     }
 
-    /// Answers all gateways that wait for the function.
+    /// Responds to all gateways that wait for the function.
     pub(crate) fn answer(
         &mut self,
         key: &NeedKey,
@@ -248,7 +249,7 @@ impl Needs {
     }
 }
 
-/// Notes that a function no longer waits for a change of a pool.
+/// Records that a function no longer waits for a change of a pool.
 fn forget(
     awaiting: &mut BTreeMap<PoolKey, BTreeSet<NeedKey>>,
     key: &NeedKey,
@@ -265,7 +266,7 @@ fn forget(
     }
 }
 
-/// Returns the answer that these workers now hold permits.
+/// Returns the response that these workers now hold permits.
 pub(crate) fn granted(workers: impl IntoIterator<Item = NodeId>) -> pb::NeedCapacityReply {
     pb::NeedCapacityReply {
         outcome: Outcome::Granted.into(),
@@ -274,7 +275,7 @@ pub(crate) fn granted(workers: impl IntoIterator<Item = NodeId>) -> pb::NeedCapa
     }
 }
 
-/// Returns the answer for a 429, with the reason that SDKs read.
+/// Returns the response for a 429, with the reason that SDKs read.
 pub(crate) fn at_limit(pool: &PoolKey) -> pb::NeedCapacityReply {
     let reason = if pool.function.is_some() {
         "ReservedFunctionConcurrentInvocationLimitExceeded"
@@ -288,7 +289,7 @@ pub(crate) fn at_limit(pool: &PoolKey) -> pb::NeedCapacityReply {
     }
 }
 
-/// Returns an answer without workers.
+/// Returns a response without workers.
 pub(crate) fn without(outcome: Outcome) -> pb::NeedCapacityReply {
     pb::NeedCapacityReply {
         outcome: outcome.into(),

@@ -1,4 +1,4 @@
-//! Workers with a session: their registration, their heartbeats and renewals, and their silence.
+//! Worker sessions: registration, heartbeats, lease renewals and detection of silent workers.
 
 use std::collections::BTreeMap;
 
@@ -32,14 +32,14 @@ struct Session {
     release: String,
 }
 
-/// A session with a worker's life that is still being committed.
+/// A session whose worker incarnation is still being committed.
 #[derive(Debug)]
 struct Opening {
     worker: NodeId,
     registration: Registration,
     release: String,
     orders: mpsc::Sender<pb::WorkerOrder>,
-    /// Whether the state had this life already.
+    /// Whether the state had this incarnation already.
     is_known: bool,
 }
 
@@ -48,7 +48,7 @@ struct Opening {
 pub(super) struct Sessions {
     open: BTreeMap<NodeId, Session>,
     opening: BTreeMap<u64, Opening>,
-    /// The time when each worker was last heard in this term, ended sessions included.
+    /// The time when each worker was last heard from in this term, closed sessions included.
     last_heard: BTreeMap<NodeId, MonotonicMs>,
 }
 
@@ -61,7 +61,7 @@ impl Sessions {
         self.open.len()
     }
 
-    /// Whether a new life of a worker is in the log, and its session is about to begin.
+    /// Whether a new incarnation of a worker is in the log, and its session is about to start.
     fn is_life_beginning(&self, table: &GrantTable) -> bool {
         self.opening.values().any(|opening| {
             let life = Some(opening.registration.incarnation);
@@ -126,7 +126,7 @@ impl Term {
                 let _closed = opening.orders.try_send(order);
                 return;
             }
-            // Dropping the orders ends the session, and the worker connects again.
+            // Dropping the order channel closes the session, and the worker reconnects.
             Ok(other) => return tracing::warn!(%worker, ?other, "a worker was not registered"),
             Err(error) => return tracing::warn!(%worker, %error, "a worker was not registered"),
         }
@@ -170,7 +170,7 @@ impl Term {
         }
     }
 
-    /// Whether a valid life of the worker has a session, or is about to have one.
+    /// Whether a valid incarnation of the worker has a session, or is about to have one.
     fn has_successor(&self, worker: NodeId) -> bool {
         let consensus = &self.deps.consensus;
         let life = consensus.read(|m| m.state().grants.table().incarnation(worker));
@@ -182,7 +182,8 @@ impl Term {
         self.observed.remove(worker);
     }
 
-    /// Sends an order. The session of a worker that reads no orders ends, and begins anew.
+    /// Sends an order. If a worker does not read its orders, its session is closed and starts
+    /// again.
     pub(crate) fn order(&mut self, worker: NodeId, order: Order) {
         let Some(session) = self.sessions.open.get(&worker) else {
             return;
@@ -208,7 +209,7 @@ impl Term {
         }
     }
 
-    /// Takes a heartbeat. A thousand workers send two thousand a second.
+    /// Handles a heartbeat. A thousand workers send two thousand a second.
     fn on_heartbeat(&mut self, worker: NodeId, heartbeat: pb::Heartbeat) {
         let now = self.now();
         self.sessions.last_heard.insert(worker, now);
@@ -271,8 +272,8 @@ impl Term {
         }
     }
 
-    /// Answers the renewals after a new confirmation of leadership. The confirmation must be later
-    /// than the renewals, or a deposed leader could keep a silent worker alive.
+    /// Acknowledges the renewals after a new confirmation of leadership. The confirmation must be
+    /// later than the renewals, or a deposed leader could keep a silent worker alive.
     pub(super) fn flush_renewals(&mut self) {
         if self.confirmation.is_running || self.confirmation.renewals.is_empty() {
             return;
@@ -317,7 +318,7 @@ impl Term {
             .deps
             .consensus
             .read(|m| m.state().grants.table().granted(worker, &pool));
-        // An overtaken grant has no effect here: the report of the newer one follows.
+        // A superseded grant has no effect here: the report of the newer one follows.
         if granted.is_some_and(|g| g.sequence == sequence) {
             self.needs.on_taken(worker, &pool);
         }
@@ -362,7 +363,7 @@ impl Term {
         self.preparations.on_prepared(worker, &key, answer);
     }
 
-    /// Notes workers that are silent, so that gateways learn of them.
+    /// Records workers that are silent, so that gateways learn of them.
     pub(super) fn on_silence_tick(&mut self) {
         let now = self.now();
         let silent_after_ms = self.deps.options.silent_after_ms;
@@ -458,7 +459,7 @@ fn registration(register: pb::RegisterWorker) -> Option<Registration> {
     })
 }
 
-/// Returns the kept sandboxes of a report.
+/// Returns the retained sandboxes in a report.
 fn kept(kept: &[pb::Kept]) -> BTreeMap<PoolKey, Kept> {
     kept.iter()
         .filter_map(|kept| {

@@ -1,4 +1,4 @@
-//! The task of one term: its loop, its ticks, and its work under way. The handling of events is in
+//! The task of one term: its loop, its ticks, and its in-flight work. The handling of events is in
 //! [`super::sessions`], [`super::capacity`] and `reconcile`.
 
 use std::collections::BTreeMap;
@@ -27,19 +27,19 @@ use crate::reconcile::plan::Preparations;
 use crate::state::command::Command;
 use crate::state::reply::Reply;
 
-/// The time between two looks at open questions and renewals. Each round of answers asks a quorum,
-/// and leases last for many seconds.
+/// The interval between checks of pending requests and renewals. Each round of responses queries a
+/// quorum, and leases last for many seconds.
 const FAST_TICK: Duration = Duration::from_millis(20);
-/// The time between two comparisons of the wanted and the observed state. It is far less than the
+/// The time between two comparisons of the desired and the observed state. It is far less than the
 /// quarter of a second that an update takes at least.
 const RECONCILE_TICK: Duration = Duration::from_millis(50);
 /// "The owner calls the `plan_*` functions on a tick of about a second."
 const PERMIT_TICK: Duration = Duration::from_secs(1);
 /// The time between two checks for silent workers.
 const SILENCE_TICK: Duration = Duration::from_millis(250);
-/// Highest number of proposals and confirmations under way; beyond it events wait.
+/// Maximum number of proposals and confirmations in flight; beyond it events wait.
 const TASKS_MAX: usize = 1_024;
-/// Highest number of events that are handled in a row: about a millisecond of work.
+/// Maximum number of events that are handled in a row: about a millisecond of work.
 const TOGETHER_MAX: usize = 32;
 
 /// The result of a background task of the leader.
@@ -50,7 +50,7 @@ pub(crate) enum Done {
         changes: Vec<GrantChange>,
         result: Result<Reply, ProposeError>,
     },
-    /// A worker's life was committed, or the commit failed.
+    /// A worker's incarnation was committed, or the commit failed.
     Registered {
         session: u64,
         result: Result<Reply, ProposeError>,
@@ -60,14 +60,14 @@ pub(crate) enum Done {
         renewals: Vec<(NodeId, pb::Renewal)>,
         is_leader: bool,
     },
-    /// A proposal has ended. Its effect shows in the state.
+    /// A proposal has completed. Its effect shows in the state.
     Proposed {
         what: &'static str,
         result: Result<Reply, ProposeError>,
     },
 }
 
-/// The whole knowledge of one leader.
+/// All in-memory state of the leader for one term.
 #[derive(Debug)]
 pub(crate) struct Term {
     pub(crate) deps: Deps,
@@ -83,14 +83,14 @@ pub(crate) struct Term {
     pub(super) proposals: Proposals,
 }
 
-/// The election that began the term.
+/// The election that started the term.
 #[derive(Debug)]
 pub(super) struct Elected {
     pub(super) term: u64,
     pub(super) at: MonotonicMs,
 }
 
-/// The provisioned pools with permits that find no worker.
+/// The provisioned pools with permits that cannot be placed on any worker.
 #[derive(Debug)]
 pub(crate) struct WithoutWorker {
     /// The pools, each with the reason.
@@ -102,7 +102,7 @@ pub(crate) struct WithoutWorker {
 /// The confirmation that this controller still leads. Renewals of leases wait for it.
 #[derive(Debug, Default)]
 pub(super) struct Confirmation {
-    /// Renewals that arrived since the last confirmation began.
+    /// Renewals that arrived since the last confirmation started.
     pub(super) renewals: Vec<(NodeId, pb::Renewal)>,
     pub(super) is_running: bool,
 }
@@ -112,7 +112,7 @@ pub(super) struct Confirmation {
 pub(super) struct NextTick {
     /// Whether idle permits are wanted elsewhere. Shrinks are then planned.
     pub(super) is_move_wanted: bool,
-    /// Whether unknown limits have changed. The tick then looks at all pools.
+    /// Whether unknown limits have changed. The tick then checks all pools.
     pub(super) are_limits_unsure: bool,
 }
 
@@ -126,7 +126,7 @@ pub(super) struct Proposals {
 }
 
 impl Term {
-    /// Begins a term. The state must have everything that was committed before the term.
+    /// Starts a term. The state must have everything that was committed before the term.
     pub(crate) fn begin(deps: Deps, term: u64) -> Self {
         let now = MonotonicMs(deps.clock.monotonic_ms());
         let timing = deps.options.timing;
@@ -151,7 +151,8 @@ impl Term {
         }
     }
 
-    /// Runs until `stop`. Dropping the future ends the term too: sessions and questions close.
+    /// Runs until `stop`. Dropping the future ends the term too: sessions and pending requests
+    /// close.
     pub(super) async fn run(mut self, mut events: mpsc::Receiver<Event>, stop: CancellationToken) {
         let mut fast = tokio::time::interval(FAST_TICK);
         let mut permit = tokio::time::interval(PERMIT_TICK);
@@ -169,7 +170,7 @@ impl Term {
                 Some(done) = self.proposals.tasks.join_next() => match done {
                     Ok(done) => self.on_done(done),
                     Err(error) => {
-                        // The result of the proposal is lost, so a new term is begun.
+                        // The result of the proposal is lost, so a new term is started.
                         tracing::error!(%error, "a proposal of the leader panicked");
                         return;
                     }
@@ -194,7 +195,7 @@ impl Term {
         MonotonicMs(self.deps.clock.monotonic_ms())
     }
 
-    /// Returns the time since when a worker must have been heard to count as present.
+    /// Returns the time after which a worker must have been heard from to count as present.
     pub(crate) fn heard_since(&self, now: MonotonicMs) -> MonotonicMs {
         MonotonicMs(now.0.saturating_sub(self.deps.options.silent_after_ms))
     }
@@ -297,7 +298,7 @@ impl Term {
         self.flush_renewals();
     }
 
-    /// Proposes a command in the background. `make` turns the answer into the result for
+    /// Proposes a command in the background. `make` turns the reply into the result for
     /// [`Self::on_done`].
     pub(crate) fn propose(
         &mut self,
@@ -318,7 +319,7 @@ impl Term {
 }
 
 /// Returns the messages that have arrived by now. They are handled before the next log entry is
-/// made. So grants that were requested together share one entry, and no caller waits for that.
+/// built. So grants that were requested together share one entry, and no caller waits for that.
 fn waiting<T>(inbox: &mut mpsc::Receiver<T>) -> impl Iterator<Item = T> {
     std::iter::from_fn(|| inbox.try_recv().ok()).take(TOGETHER_MAX)
 }

@@ -1,5 +1,5 @@
-//! The start and end of the leader's task. It starts after a read barrier when this controller
-//! leads, and ends with the leadership.
+//! Starts and stops the leader task. It starts after a read barrier when this controller becomes
+//! leader, and stops when leadership is lost.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,13 +18,13 @@ use crate::state::accounts::AccountLimits;
 use crate::state::command::Command;
 use crate::state::reply::Reply;
 
-/// The pause of a new leader that cannot begin yet.
+/// The retry delay for a new leader that cannot start yet.
 const AGAIN: Duration = Duration::from_millis(50);
 
 /// The receiver of the leader's handle; `None` while this node does not lead.
 pub(crate) type LeaderWatch = watch::Receiver<Option<LeaderHandle>>;
 
-/// The parts that the leader works with.
+/// The leader's dependencies.
 #[derive(Clone, Debug)]
 pub(crate) struct Deps {
     pub(crate) consensus: Consensus<ReplicatedState>,
@@ -60,7 +60,7 @@ pub(crate) async fn run(
         }
         tokio::select! {
             () = stop.cancelled() => return,
-            // An error means that consensus has ended, and so has its leadership.
+            // An error means that consensus has stopped, which also ends its leadership.
             changed = leadership.wait_for(|l| *l != now) => if changed.is_err() {
                 return;
             },
@@ -70,13 +70,13 @@ pub(crate) async fn run(
 
 /// Waits until `term` is over for this node.
 async fn lost(leadership: &mut watch::Receiver<crate::raft::Leadership>, term: u64) {
-    // An error means that consensus has ended.
+    // An error means that consensus has stopped.
     let _ended = leadership
         .wait_for(|l| !l.is_leader || l.term != term)
         .await;
 }
 
-/// Runs one term. Ends early only when consensus fails; the caller then begins again.
+/// Runs one term. Returns early only when consensus fails; the caller then restarts it.
 async fn lead(
     deps: &Deps,
     term: u64,
@@ -90,7 +90,7 @@ async fn lead(
         tokio::time::sleep(AGAIN).await;
     }
     configure(deps).await;
-    // No renewal may leave before the reclaims of earlier leaders are void.
+    // No renewal may be sent before the reclaims of earlier leaders are void.
     while let Err(error) = begin_term(deps, term).await {
         tracing::warn!(term, error, "the new leader waits for its first commit");
         tokio::time::sleep(AGAIN).await;
@@ -101,8 +101,8 @@ async fn lead(
     task.run(inbox, stop).await;
 }
 
-/// Commits the begin of the term. A refusal means that a newer term has begun; the caller's loop
-/// ends with the leadership.
+/// Commits the start of the term. A rejection means that a newer term has started; the caller's
+/// loop ends with the leadership.
 async fn begin_term(deps: &Deps, term: u64) -> Result<(), String> {
     let reply = deps.consensus.commit(&Command::BeginTerm { term }).await;
     match reply.map_err(|e| e.to_string())? {

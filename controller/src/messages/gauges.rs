@@ -1,11 +1,11 @@
-//! The metrics of the message log as this controller has it.
+//! Metrics of this controller's replica of the message log.
 
 use hearth_core::ids::UnixMs;
 use hearth_core::messages::Totals;
 use hearth_node::metrics::Metrics;
 use prometheus_client::metrics::gauge::Gauge;
 
-/// The gauges, registered once a node.
+/// The gauges, registered once per node.
 #[derive(Clone, Debug)]
 pub(crate) struct MessageGauges {
     queued: Gauge,

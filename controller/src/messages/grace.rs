@@ -1,8 +1,8 @@
-//! The grace for leases after an absence of the leader. Consumers go on working while a group has
-//! no leader, but none of them can renew its leases. So a controller that begins to lead, or had no
-//! majority for a while, first extends the leases that are over or soon will be. Only then does it
-//! lease again. A live consumer renews its leases in that time. The message of a lost consumer
-//! comes again a little later.
+//! The lease grace period after a leader outage. Consumers continue working while a group has no
+//! leader, but cannot renew their leases. So a controller that becomes leader, or had no majority
+//! for a while, first extends the leases that have expired or soon will. Only then does it grant
+//! new leases. A live consumer renews its leases in that time. A lost consumer's message is
+//! redelivered a little later.
 
 use std::sync::Arc;
 
@@ -17,12 +17,12 @@ use super::machine::MessageMachine;
 use super::not_here;
 use crate::raft::Consensus;
 
-/// Time for consumers. They renew every 10 s (`crates/routing/src/events/settle.rs`), and
-/// may first ask a controller that has ended.
+/// The grace period for consumers. They renew every 10 s (`crates/routing/src/events/settle.rs`),
+/// and may first try a controller that has stopped.
 const GRACE_MS: u64 = 15_000;
-/// Absence of a leader that does no harm: leases of live consumers have 20 s left when it begins.
+/// The longest harmless leader outage: leases of live consumers have 20 s left when it starts.
 const AWAY_MS: u64 = 5_000;
-/// Leases of one command.
+/// Leases per command.
 const BATCH: usize = 1_000;
 
 /// The time when this controller was last seen to lead with a majority.
@@ -39,7 +39,7 @@ impl Led {
     }
 }
 
-/// The grace of one group. Clones share the state.
+/// The grace period of one group. Clones share the state.
 #[derive(Clone, Debug)]
 pub(crate) struct Grace {
     consensus: Consensus<MessageMachine>,
@@ -56,7 +56,7 @@ impl Grace {
         }
     }
 
-    /// Returns when messages with an ended lease may be leased again. It is called before each
+    /// Waits until messages with an expired lease may be leased again. It is called before each
     /// lease, and every second. It returns an error if this controller does not lead, or has no
     /// majority.
     pub(super) async fn given(&self) -> Result<(), Error> {
@@ -84,7 +84,7 @@ impl Grace {
     }
 
     async fn give(&self) -> Result<(), Error> {
-        // Leases that earlier leaders gave may not be applied here yet.
+        // Leases that earlier leaders granted may not be applied here yet.
         let read = self.consensus.read_index().await;
         read.map_err(|error| not_here(&error.to_string()))?;
         let now = UnixMs(self.clock.unix_ms());

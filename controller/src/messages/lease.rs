@@ -1,6 +1,5 @@
-//! The leases of due messages of a group. Consumers of a line get messages one after the other, in
-//! the order in which they asked. Two requests that looked at the same time would both choose the
-//! same message.
+//! Leases a group's due messages. Consumers in one wait queue (a line) get messages one at a time,
+//! in request order. Two concurrent requests would both choose the same message.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex as StdMutex, MutexGuard, PoisonError};
@@ -23,14 +22,14 @@ use super::machine::MessageMachine;
 use super::not_here;
 use crate::raft::Consensus;
 
-/// Most messages of one batch: 64 MiB of payloads, if all are of the largest size.
+/// Maximum messages per batch: 64 MiB of payloads, if all are of the largest size.
 const COUNT_MAX: usize = 64;
 /// Shortest and longest lease, milliseconds.
 const LEASE_MS: std::ops::RangeInclusive<u64> = 1_000..=300_000;
 /// The longest lease of a message of one target, milliseconds: the maximum visibility timeout of
 /// SQS, "12 hours".
 const LEASE_OF_TARGET_MAX_MS: u64 = 43_200_000;
-/// The most leased messages of one target. "there is a maximum of approximately 120,000 in flight
+/// Maximum leased messages per target. "there is a maximum of approximately 120,000 in flight
 /// messages".
 const IN_FLIGHT_MAX: usize = 120_000;
 /// Longest wait for a due message; shorter than the idle timeout of a load balancer.
@@ -47,8 +46,8 @@ pub(crate) struct Ask {
     pub(crate) wait: Duration,
 }
 
-/// Messages with their payloads, on their way to a consumer. Messages that are not taken go back to
-/// the log.
+/// Messages with their payloads, being delivered to a consumer. Messages that it does not take are
+/// returned to the log.
 #[derive(Debug)]
 pub(crate) struct Handed {
     messages: std::vec::IntoIter<(Message, Bytes)>,
@@ -75,28 +74,28 @@ pub(crate) struct Leases {
     lines: Arc<Lines>,
 }
 
-/// The lines of consumers. Consumers of one kind of messages stand in one line, and so do those of
-/// one target. Messages of a target are leased either by kind or by target, so no message is in two
-/// lines.
+/// The wait queues of consumers. Consumers of one message kind share a queue, and so do those of
+/// one target. A target's messages are leased either by kind or by target, so no message is in two
+/// queues.
 #[derive(Debug, Default)]
 struct Lines(StdMutex<BTreeMap<LineKey, Arc<Line>>>);
 
 /// The kind of the messages, or their only target.
 type LineKey = (String, Option<Target>);
 
-/// A line of consumers.
+/// A wait queue of consumers.
 #[derive(Debug, Default)]
 struct Line {
     /// The turn of a consumer that waits for messages. Consumers that do not wait need none.
     turn: Mutex<()>,
     /// The order of the messages.
     order: Mutex<RoundRobin>,
-    /// Numbers of messages whose leases are being committed. Only lines of targets have them: their
-    /// consumers do not wait for each other's commits.
+    /// Sequence numbers of messages whose leases are being committed. Only per-target queues have
+    /// them: their consumers do not wait for each other's commits.
     leasing: StdMutex<BTreeSet<u64>>,
 }
 
-/// The numbers of messages whose leases are being committed, until it is dropped.
+/// A guard that marks messages, by sequence number, while their leases are being committed.
 struct Leasing<'l>(&'l Line, Vec<u64>);
 
 impl Line {
@@ -121,7 +120,7 @@ impl Drop for Leasing<'_> {
 }
 
 impl Lines {
-    /// Returns the line of a consumer. The lines of targets are forgotten when they are empty.
+    /// Returns a consumer's wait queue. Per-target queues are removed when they are empty.
     fn of(&self, want: &Want) -> Arc<Line> {
         let mut lines = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         lines.retain(|(_, target), line| target.is_none() || Arc::strong_count(line) > 1);
@@ -149,7 +148,8 @@ impl Leases {
     }
 
     /// Returns due messages. `None`: there were none in time. It returns an error if this
-    /// controller does not lead or ends, so that a consumer asks another one, after a pause.
+    /// controller does not lead or is stopping, so that a consumer tries another one, after a
+    /// pause.
     pub(crate) async fn next(&self, mut ask: Ask) -> Result<Option<Handed>, Error> {
         ask.want.count = ask.want.count.clamp(1, COUNT_MAX);
         let mut over = std::pin::pin!(tokio::time::sleep(ask.wait.min(WAIT_MAX)));
@@ -242,9 +242,9 @@ impl Leases {
         })
     }
 
-    /// Leases messages in a task of its own. The consumer may disconnect before the lease is
-    /// committed. Without the task, no other consumer would get the messages until the lease is
-    /// over.
+    /// Leases messages in a separate task. The consumer may disconnect before the lease is
+    /// committed. Without the task, no other consumer would get the messages until the lease
+    /// expires.
     async fn lease(&self, ask: &Ask, chosen: Vec<LeaseId>, now: UnixMs) -> Result<Handed, Error> {
         let lease_ms = match &ask.want.only {
             Some(_) if planted::is(Bug::HeldMessageLeased) => 0,
@@ -261,8 +261,7 @@ impl Leases {
         answer.await.unwrap_or_else(|_| Err(not_here(ENDS)))
     }
 
-    /// Leases messages for a consumer, and gives back the messages that it has not taken in the
-    /// end.
+    /// Leases messages for a consumer, and releases those that it never takes.
     async fn hand(
         self,
         chosen: Vec<LeaseId>,
@@ -398,7 +397,7 @@ mod tests {
         // The consumer disconnects while the lease is committed.
         let cancelled = tokio::time::timeout(Duration::ZERO, leases.next(ask.clone())).await;
         drop(cancelled);
-        // The consumer disconnects with the answer.
+        // The consumer disconnects as the response arrives.
         let untaken = leases.next(ask.clone()).await.unwrap();
         drop(untaken.expect("it is due again"));
         let mut taken = leases.next(ask).await.unwrap().expect("and once more");

@@ -49,14 +49,14 @@ impl MessageLog {
         read.map(drop).map_err(|error| not_here(&error.to_string()))
     }
 
-    /// Returns the room for a message. A message without room is refused before its payload is in
-    /// every log, since clients try again and again.
+    /// Returns the space available for a message. A message that does not fit is rejected before
+    /// its payload is written to every log, since clients keep retrying.
     pub(super) async fn room(&self, message: &NewMessage) -> Result<Room, Refusal> {
         if let Ok(room) = self.check(message) {
             return Ok(room);
         }
-        // There may be room that this controller does not know of yet. A group without a leader
-        // cannot report any.
+        // There may be free space that this controller does not know of yet. A group without a
+        // leader cannot report any.
         join_all(self.groups.iter().map(|group| group.consensus.read_index())).await;
         self.check(message)
     }
@@ -80,7 +80,7 @@ impl MessageLog {
         });
         self.groups[at].consensus.read(|machine| {
             let group = machine.group();
-            // A message that is in the log already needs no room.
+            // A message that is in the log already needs no space.
             let room = match room {
                 Err(_) if group.get(&message.id).is_some() => Room {
                     messages: self.limits.per_target,
@@ -106,7 +106,7 @@ mod tests {
 
     use super::*;
 
-    /// With another result, messages would be in a group where no consumer looks for them.
+    /// With a different result, messages would be in a group where no consumer looks for them.
     #[test]
     fn a_target_stays_in_its_group_and_targets_are_spread() {
         let of = |name: &str| {

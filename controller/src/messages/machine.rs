@@ -1,4 +1,4 @@
-//! The state of a group in the form for consensus. It has the messages, by the rules of
+//! The state of a group as seen by consensus. It holds the messages, following the rules of
 //! `hearth_core::messages`, and their payloads. The payloads are in memory for as long as they may
 //! be needed.
 
@@ -14,7 +14,7 @@ use tokio::sync::watch;
 use super::not_here;
 use crate::raft::{Consensus, Machine, ProposeError, RestoreError, SwapState, WriteSnapshot};
 
-/// Format of the log and of snapshots. A snapshot of another format is refused.
+/// Format of the log and of snapshots. A snapshot of another format is rejected.
 const FORMAT: u32 = 1;
 
 /// The state of a group.
@@ -29,7 +29,7 @@ pub(crate) struct MessageMachine {
     broken: watch::Sender<Option<String>>,
 }
 
-/// Returns a command in the form for the log.
+/// Encodes a command for the log.
 fn record(command: &Command, payload: Bytes) -> Bytes {
     let command = serde_json::to_vec(command).expect("commands have no failing serializers");
     let command = command.into();
@@ -56,14 +56,14 @@ impl MessageMachine {
         Some((message, self.payloads.get(&number)?.clone()))
     }
 
-    /// Returns the bytes of the records since this controller's start, refused ones too: the growth
-    /// of the log.
+    /// Returns the bytes of the records since this controller's start, including rejected ones: the
+    /// growth of the log.
     pub(super) fn brought(&self) -> u64 {
         self.brought
     }
 
     /// Returns a value that becomes `Some(reason)` when the state has missed a command: the process
-    /// must then end.
+    /// must then exit.
     pub(crate) fn watch_broken(&self) -> watch::Receiver<Option<String>> {
         self.broken.subscribe()
     }
@@ -142,9 +142,9 @@ impl Machine for MessageMachine {
 }
 
 impl Consensus<MessageMachine> {
-    /// Commits a command and returns the index of its record with the answer. A command with an
-    /// unknown fate is proposed again: the same message is kept once, and a step is taken once
-    /// under a lease.
+    /// Commits a command and returns the index of its record with the reply. A command with an
+    /// unknown outcome is proposed again: the same message is stored once, and a step is applied
+    /// once under a lease.
     pub(super) async fn commit(
         &self,
         command: &Command,
@@ -160,7 +160,7 @@ impl Consensus<MessageMachine> {
     }
 
     /// Commits steps of messages and returns the index of the record, and whether each step was
-    /// taken.
+    /// applied.
     pub(super) async fn change(&self, command: Command) -> Result<(u64, Vec<bool>), Error> {
         match self.commit(&command, Bytes::new()).await? {
             (index, Reply::Changed(taken)) => Ok((index, taken)),
@@ -187,7 +187,7 @@ fn propose_error(error: &ProposeError) -> Error {
 mod tests {
     use super::*;
 
-    /// Applies the commands of the golden log, one a line, to a new machine.
+    /// Applies the commands of the golden log, one per line, to a new machine.
     fn replayed() -> MessageMachine {
         #[derive(serde::Deserialize)]
         struct Line {

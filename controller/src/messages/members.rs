@@ -1,6 +1,6 @@
 //! The members of the message log's groups, which are those of the metadata. The leader of a group
-//! adds and removes the same controllers. The leader of the metadata forms the groups. The
-//! controllers lead about as many groups each. A controller that drains leads none.
+//! adds and removes the same controllers. The leader of the metadata forms the groups. Each
+//! controller leads about the same number of groups. A draining controller leads none.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -21,11 +21,11 @@ const EVERY_MS: u64 = 250;
 /// Pause between two checks of a change that is waited for.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
-/// Checks in a row at which another controller should lead, before a leader hands over: ten
-/// seconds.
+/// Consecutive checks that must find another preferred leader before the leader transfers
+/// leadership: ten seconds.
 const STEADY: u32 = 40;
 
-/// A step towards the members of the metadata.
+/// One step towards the membership of the metadata group.
 #[derive(Debug, PartialEq, Eq)]
 enum Step {
     /// Adds a controller, first as a learner.
@@ -36,9 +36,9 @@ enum Step {
     Remove(u64),
 }
 
-/// Returns the next step, if any. There is one step at a time, and none while a change is under
-/// way. `has_log` says whether a learner has the group's log. A voter without the log is no help
-/// when another voter ends.
+/// Returns the next step, if any. There is one step at a time, and none while a change is in
+/// progress. `has_log` says whether a learner has the group's log. A voter without the log is no
+/// help when another voter fails.
 fn next_step(wanted: &Members, found: &Members, has_log: impl Fn(u64) -> bool) -> Option<Step> {
     if wanted.voters.is_empty() || wanted.changing || found.changing {
         return None;
@@ -56,7 +56,8 @@ fn next_step(wanted: &Members, found: &Members, has_log: impl Fn(u64) -> bool) -
     left.map(|id| Step::Remove(*id))
 }
 
-/// Returns the controller that leads a group when all is well: each leads about as many groups.
+/// Returns the controller that leads a group in a healthy cluster: each leads about the same number
+/// of groups.
 fn preferred(
     group: usize,
     voters: &BTreeMap<u64, String>,
@@ -184,7 +185,7 @@ mod tests {
             "it has no log yet"
         );
         assert_eq!(next(&found), Some(Step::Vote([1, 3, 4].into())));
-        // Former voters leave with that change. Learners that are no members of the metadata are
+        // Former voters leave with that change. Learners that are not members of the metadata are
         // removed.
         let found = members(&[1, 3, 4], &[2]);
         assert_eq!(next(&found), Some(Step::Remove(2)));

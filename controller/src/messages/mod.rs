@@ -1,14 +1,14 @@
 //! The message log: a few Raft groups beside that of the metadata, on the same controllers, so that
 //! a flood of messages never delays a deploy. The rules are in `hearth_core::messages`; here the
-//! controllers agree on messages and keep them.
+//! controllers agree on messages and store them.
 //!
 //! - `machine`: the state of a group with its payloads, as consensus sees it;
 //! - `log`: all groups, and the group of a target;
-//! - `service`: the answers to gateways and operators;
+//! - `service`: the API for gateways and operators;
 //! - `lease`: due messages, given to one consumer after the other;
-//! - `grace`: no lease ends because its group was without a leader;
+//! - `grace`: no lease expires because its group was without a leader;
 //! - `members`: the groups have the members of the metadata;
-//! - `sweep`: old messages go, so that the log stays small; `gauges`: its size.
+//! - `sweep`: old messages are removed, so that the log stays small; `gauges`: its size.
 //!
 //! Not here: the consumers, such as the gateways that run events (`crates/routing/src/events`).
 
@@ -26,7 +26,7 @@ use hearth_core::error::{Error, ErrorCode, NOT_DONE};
 /// The path at which controllers reach each other for these groups. A group's number follows it.
 pub(crate) const PATH: &str = "messages";
 
-/// Returns an error after which another controller may be asked: nothing happened.
+/// Returns an error that allows a retry at another controller, because nothing happened.
 fn not_here(text: &str) -> Error {
     Error::new(ErrorCode::Unavailable, text).with_reason(NOT_DONE)
 }

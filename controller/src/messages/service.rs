@@ -1,5 +1,5 @@
 //! The service for gateways and operators' commands. Any controller commits a write. Only a group's
-//! leader leases, since leases end by its clock, so a request for messages is forwarded to it.
+//! leader leases, since leases expire by its clock, so a request for messages is forwarded to it.
 
 use std::collections::BTreeSet;
 use std::pin::Pin;
@@ -29,14 +29,14 @@ use super::log::{MessageGroup, MessageLog};
 use crate::api::control::is_of_controller;
 use crate::api::forward::{Controllers, forwarded, is_forwarded};
 
-/// Targets that a consumer may skip. A consumer with more of them gets messages for which it has no
-/// room.
+/// Maximum targets that a consumer may skip. A consumer with more of them gets messages for which
+/// it has no capacity.
 const SKIP_MAX: usize = 256;
-/// Longest delay of the answer to a forwarded request, beyond the wait that it asks for.
+/// Longest delay of the response to a forwarded request, beyond the wait that it asks for.
 const FORWARD_SLACK: Duration = Duration::from_secs(5);
-/// Messages of one list.
+/// Maximum messages per listing.
 const LIST_MAX: usize = 1_000;
-/// Bytes of a payload beyond the largest content: a queue's message has the lengths of its
+/// Bytes of a payload beyond the largest content: a queue's message stores the lengths of its
 /// attributes there too.
 const FRAME_MAX_BYTES: usize = 1_024;
 
@@ -48,7 +48,7 @@ pub(crate) struct MessageLogService {
     pub(crate) stop: CancellationToken,
 }
 
-/// Rounds of a purge: enough for all messages that the log has room for.
+/// Rounds of a purge: enough for all messages that the log can hold.
 const PURGE_ROUNDS: usize = 1_000;
 
 type LeasedMessages = Pin<Box<dyn Stream<Item = Result<pb::LeasedMessage, Status>> + Send>>;
@@ -95,7 +95,7 @@ impl pb::message_log_server::MessageLog for MessageLogService {
         let kept = group.consensus.commit(&command, asked.payload).await;
         match kept.map_err(|error| to_status(&error))? {
             (number, Reply::Kept) => {
-                // The same message may have been kept before, with another number.
+                // The same message may have been stored before, with another number.
                 let number = group
                     .consensus
                     .read(|machine| machine.group().get(&id).map_or(number, |one| one.number));
@@ -301,7 +301,7 @@ impl MessageLogService {
         self.log.groups.get(number).ok_or_else(|| invalid("group"))
     }
 
-    /// Returns the group of a target when it has all that was committed before.
+    /// Returns the group of a target once it has applied all that was committed before.
     async fn group_of(&self, target: &Target) -> Result<&MessageGroup, Status> {
         let group = &self.log.groups[self.log.group_of(target)];
         let read = group.consensus.read_index().await;
@@ -309,7 +309,7 @@ impl MessageLogService {
         Ok(group)
     }
 
-    /// Commits steps and returns whether each was taken.
+    /// Commits steps and returns whether each was applied.
     async fn commit(
         &self,
         group: &MessageGroup,

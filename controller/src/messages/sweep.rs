@@ -1,7 +1,7 @@
-//! The tasks that keep the log small. Settled messages are forgotten in time, messages of queues
-//! are deleted after theirs, and snapshots are made by bytes. Each group's log begins where the
-//! snapshot before the newest ends. A group's leader forgets messages; every controller does the
-//! rest.
+//! The tasks that keep the log small. Settled messages are removed after their retention time,
+//! queue messages are deleted after theirs, and snapshots are triggered by log size in bytes. Each
+//! group's log starts where the second newest snapshot ends. The group leader removes messages;
+//! every controller does the rest.
 
 use std::time::Duration;
 
@@ -17,13 +17,14 @@ use super::machine::MessageMachine;
 use crate::raft::Consensus;
 
 const EVERY: Duration = Duration::from_secs(1);
-/// Messages forgotten by one command: its application takes milliseconds.
+/// Maximum messages removed by one command. Applying it takes milliseconds.
 const MOST: usize = 1_000;
-/// Commands in a row.
+/// Maximum consecutive commands.
 const ROUNDS: usize = 20;
 
-/// Bytes of records between two snapshots, at least, shared by the groups. If a group holds more
-/// bytes than that, the limit is as high, so that snapshots write no more than the log does.
+/// Minimum bytes of records between two snapshots, shared by the groups. If a group holds more
+/// bytes than that, the threshold rises to its size, so that snapshots write no more than the log
+/// does.
 const SNAPSHOT_BYTES: u64 = 64 * 1024 * 1024;
 
 /// Runs until `stop`.
@@ -51,7 +52,7 @@ pub(crate) async fn run(
     }
 }
 
-/// Makes a snapshot if the log has grown by enough bytes, and drops the records that no snapshot
+/// Takes a snapshot if the log has grown by enough bytes, and drops the records that no snapshot
 /// needs. Raft would go by the number of commands, which says little about the size of the log.
 async fn snapshot(consensus: &Consensus<MessageMachine>, written: &mut u64, least: u64) {
     let (brought, held) = consensus.read(|m| (m.brought(), m.group().totals().bytes));
@@ -66,9 +67,9 @@ async fn snapshot(consensus: &Consensus<MessageMachine>, written: &mut u64, leas
     }
 }
 
-/// Queues messages with an ended lease again, and forgets settled ones after their time, if this
-/// controller leads the group. The grace is asked every second, so that it knows since when this
-/// controller leads.
+/// Requeues messages with an expired lease, and removes settled ones after their retention time, if
+/// this controller leads the group. The grace period is polled every second, so that it knows since
+/// when this controller has been the leader.
 async fn clean(group: &MessageGroup, keep: Keep, now: UnixMs) {
     if !group.consensus.leadership().is_leader || group.leases.grace.given().await.is_err() {
         return;

@@ -1,4 +1,4 @@
-//! Maps by number in an options file: TOML has text keys alone.
+//! Maps with numeric keys in an options file. TOML only has string keys.
 
 use std::collections::BTreeMap;
 

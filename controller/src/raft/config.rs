@@ -14,13 +14,13 @@ use crate::rules::election::{HEARTBEAT_MS, Timing};
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(60);
 /// The slowest connection over which a snapshot of any size still arrives.
 pub(super) const SNAPSHOT_BYTES_PER_SECOND: u64 = 1_000_000;
-/// The highest number of missing entries with which a new node may become a voter.
+/// The maximum number of missing entries with which a new node may become a voter.
 const MOST_BEHIND: u64 = 20_000;
-/// Highest number of entries in one append request; the bytes are limited in [`super::network`].
+/// Maximum number of entries in one append request; the bytes are limited in [`super::network`].
 const MAX_PAYLOAD_ENTRIES: u64 = 512;
-/// Lowest number of entries that are purged at once.
+/// Minimum number of entries that are purged at once.
 const PURGE_BATCH: u64 = 256;
-/// Highest number of waiting requests. It limits their memory: 1,024 commands of 64 KiB are 64 MiB.
+/// Maximum number of queued requests. It limits their memory: 1,024 commands of 64 KiB are 64 MiB.
 const API_QUEUE: u64 = 1_024;
 
 pub(super) fn raft_config(
@@ -55,7 +55,7 @@ pub(super) fn raft_config(
         replication_lag_threshold: options.snapshot_every.saturating_mul(2).min(MOST_BEHIND),
         purge_batch_size: PURGE_BATCH.min(options.snapshot_every),
         install_snapshot_timeout: u64::try_from(SNAPSHOT_TIMEOUT.as_millis()).unwrap_or(u64::MAX),
-        // Pauses between tries to reach an unreachable peer: short at first, then longer.
+        // Pauses between attempts to reach an unreachable peer: short at first, then longer.
         backoff: "20ms 50ms 100ms 200ms ..500ms".to_owned(),
         ..Config::default()
     };

@@ -69,12 +69,12 @@ pub(super) struct Limits {
     pub(super) leader_timeout: Duration,
 }
 
-/// The channels on which a node publishes its condition.
+/// The channels on which a node publishes its status.
 pub(super) struct Signals {
     snapshots: watch::Receiver<Kept>,
     pub(super) leadership: watch::Receiver<Leadership>,
     fatal: watch::Receiver<Option<String>>,
-    /// The reason to end the process, if the cluster knows this node with another disk.
+    /// The reason to terminate the process, if the cluster knows this node with another disk.
     pub(super) disk_lost: watch::Sender<Option<String>>,
     level: watch::Sender<u32>,
 }
@@ -207,9 +207,9 @@ impl<M: Machine> Consensus<M> {
         self.inner.initialize(members, members.len()).await
     }
 
-    /// As [`Consensus::initialize`], while a minority of the members does not answer. For a group
-    /// whose members are voters of another one, which this node leads: none of them has forgotten
-    /// its log.
+    /// Like [`Consensus::initialize`], but a minority of the members may be unreachable. Use it for
+    /// a group whose members are voters of another group that this node leads, so that none of them
+    /// has lost its log.
     pub async fn initialize_by_majority(
         &self,
         members: &BTreeMap<u64, String>,
@@ -217,20 +217,20 @@ impl<M: Machine> Consensus<M> {
         self.inner.initialize(members, members.len() / 2 + 1).await
     }
 
-    /// Commits and applies a command on the present leader.
+    /// Commits and applies a command on the current leader.
     pub async fn propose(&self, command: impl Into<Bytes>) -> Result<Proposed, ProposeError> {
         self.inner.propose(command.into(), false).await
     }
 
-    /// Does the same as [`Consensus::propose`] for a command that may be repeated: the machine
-    /// carries it out once, however often it is in the log. The command is proposed again when its
-    /// outcome is unknown.
+    /// Does the same as [`Consensus::propose`] for an idempotent command: the machine executes it
+    /// once, however often it is in the log. The command is proposed again when its outcome is
+    /// unknown.
     pub async fn propose_again(&self, command: impl Into<Bytes>) -> Result<Proposed, ProposeError> {
         self.inner.propose(command.into(), true).await
     }
 
     /// Returns the highest level of commands that every member can read. It comes from the members'
-    /// last answers, or from the log. Members are asked at intervals.
+    /// last responses, or from the log. Members are polled periodically.
     pub fn level(&self) -> u32 {
         let heard = *self.inner.signals.level.borrow();
         heard.max(self.inner.cell.read(Machine::proven_level))
@@ -242,7 +242,7 @@ impl<M: Machine> Consensus<M> {
         self.inner.read_index().await
     }
 
-    /// Reads this node's copy of the state, which may be old; see [`Consensus::read_index`]. No
+    /// Reads this node's copy of the state, which may be stale; see [`Consensus::read_index`]. No
     /// command is applied meanwhile, so `read` must be short and must not wait.
     pub fn read<T>(&self, read: impl FnOnce(&M) -> T) -> T {
         self.inner.cell.read(read)
@@ -294,14 +294,14 @@ impl<M: Machine> Consensus<M> {
         self.inner.signals.leadership.clone()
     }
 
-    /// Whether this node believes that it leads, but has heard no majority for so long that another
-    /// node may lead. Its leadership ends only when it hears of the other leader.
+    /// Whether this node believes that it leads, but has not heard from a majority for so long that
+    /// another node may lead. Its leadership ends only when it hears of the other leader.
     pub fn has_lost_quorum(&self) -> bool {
         self.inner.has_lost_quorum()
     }
 
-    /// Returns a receiver that gets `Some(reason)` when this node can no longer keep its promises.
-    /// The process must then end at once, without a flush or an answer.
+    /// Returns a receiver that gets `Some(reason)` when this node can no longer uphold Raft's
+    /// guarantees. The process must then exit immediately, without a flush or a response.
     pub fn watch_fatal(&self) -> watch::Receiver<Option<String>> {
         self.inner.signals.fatal.clone()
     }
@@ -316,7 +316,7 @@ impl<M: Machine> Consensus<M> {
         self.inner.member_status()
     }
 
-    /// Returns the part of the log that a member has. Only the leader knows it.
+    /// Returns a member's replication progress. Only the leader knows it.
     pub fn progress(&self, id: u64) -> Progress {
         self.inner.progress(id)
     }
@@ -326,8 +326,8 @@ impl<M: Machine> Consensus<M> {
         self.inner.add_learner(id, address).await
     }
 
-    /// Makes a learner a voter. Leader only. [`Consensus::progress`] tells whether the learner has
-    /// the log.
+    /// Promotes a learner to voter. Leader only. [`Consensus::progress`] tells whether the learner
+    /// has the log.
     pub async fn promote(&self, id: u64) -> Result<(), MembershipError> {
         let change = ChangeMembers::AddVoterIds(BTreeSet::from([id]));
         self.inner.change_members(change, false).await
@@ -345,7 +345,8 @@ impl<M: Machine> Consensus<M> {
         self.inner.remove(id).await
     }
 
-    /// Asks `to` to take over the leadership. The leadership shows whether it did. Leader only.
+    /// Asks `to` to take over the leadership. Watch the leadership to see whether it did. Leader
+    /// only.
     pub async fn transfer_leader(&self, to: u64) -> Result<(), MembershipError> {
         if !self.inner.signals.leadership.borrow().is_leader {
             return Err(MembershipError::NotLeader {
@@ -356,7 +357,7 @@ impl<M: Machine> Consensus<M> {
         transferred.map_err(|error| MembershipError::Stopped(error.to_string()))
     }
 
-    /// Gives the leadership, if this node has it, to the voter with the longest log. Returns when
+    /// Transfers leadership, if this node has it, to the voter with the longest log. Returns when
     /// that is done or is not possible soon.
     pub async fn hand_over(&self) {
         self.inner.hand_over().await;
@@ -380,7 +381,7 @@ impl<M: Machine> Consensus<M> {
         triggered.map_err(|error| MembershipError::Stopped(error.to_string()))
     }
 
-    /// Gives the leadership away if this node has it, then calls [`Consensus::stop`].
+    /// Transfers leadership if this node has it, then calls [`Consensus::stop`].
     pub async fn shutdown(&self) {
         self.inner.hand_over().await;
         self.stop().await;
@@ -400,8 +401,8 @@ impl<M: Machine> Consensus<M> {
     }
 }
 
-/// The time between two questions for the members' levels: this one while a member has not
-/// answered, the next one after that.
+/// The interval between polls of the members' levels while some member has not responded. The next
+/// constant applies after that.
 const LEVEL_SOON: Duration = Duration::from_millis(200);
 const LEVEL_EVERY: Duration = Duration::from_secs(2);
 

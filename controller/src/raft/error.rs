@@ -48,7 +48,7 @@ pub enum ProposeError {
         /// The limit, bytes.
         limit: usize,
     },
-    /// Some controller could not read the command. Nothing happened.
+    /// Some controller would not be able to read the command. Nothing happened.
     #[error(
         "this needs all controllers of a release with level {needed}, and they agree on level {agreed}: one is of an earlier \
          release, or was not heard yet; {advice}",
@@ -73,13 +73,13 @@ pub enum ProposeError {
 /// The reasons why a linearizable read was not possible.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ReadError {
-    /// No leader with a quorum answered before the deadline.
+    /// No leader with a quorum responded before the deadline.
     #[error("no leader with a quorum (last known: {leader:?})")]
     NoLeader {
         /// The last known leader: id and address.
         leader: Option<(u64, String)>,
     },
-    /// The leader answered, but this node did not get the entries before the deadline.
+    /// The leader responded, but this node did not get the entries before the deadline.
     #[error("this node has applied {applied}, the read needs {needed}")]
     Behind {
         /// The index that the read needs.
@@ -92,7 +92,7 @@ pub enum ReadError {
     Stopped(String),
 }
 
-/// The reasons why a change of membership was not made.
+/// The reasons why a membership change failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum MembershipError {
     /// This node does not lead, and only the leader changes membership.
@@ -101,7 +101,7 @@ pub enum MembershipError {
         /// The last known leader: id and address.
         leader: Option<(u64, String)>,
     },
-    /// The node does not answer. Nothing happened.
+    /// The node does not respond. Nothing happened.
     #[error("controller {node} does not answer")]
     Silent {
         /// The node's id.
@@ -110,7 +110,7 @@ pub enum MembershipError {
     /// An earlier change is not finished yet. Nothing happened.
     #[error("another change of the members is under way")]
     Busy,
-    /// Consensus refused the change, for this reason.
+    /// Consensus rejected the change, for this reason.
     #[error("membership change refused: {0}")]
     Refused(String),
     /// The change did not finish in time, but still may.

@@ -1,5 +1,5 @@
-//! Proposals and reads on any node. If this node leads, it carries them out; otherwise it sends
-//! them to the leader. It tries again as long as it is certain that nothing happened.
+//! Proposals and reads on any node. If this node leads, it executes them; otherwise it forwards
+//! them to the leader. It retries as long as it is certain that nothing happened.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -20,29 +20,29 @@ use super::peers::{Lane, never_sent, request};
 use super::types::{Command, TypeConfig};
 use super::watcher::Leadership;
 
-/// The first and the last pause between two tries; each pause is twice as long as the one before. A
-/// new leader needs a few milliseconds for its first heartbeats, an election several hundred. A new
-/// leader ends a pause. So long pauses cost time only when the same leader regains its quorum.
+/// The first and the last pause between attempts; each pause doubles the previous one. A new leader
+/// needs a few milliseconds for its first heartbeats, an election several hundred. A leader change
+/// interrupts the pause, so long pauses cost time only when the same leader regains its quorum.
 const FIRST_PAUSE: Duration = Duration::from_millis(2);
 const LAST_PAUSE: Duration = Duration::from_millis(250);
-/// The time that a former leader gets for its remaining answers.
+/// The time that a former leader gets for its remaining responses.
 const LAST_WORD: Duration = Duration::from_millis(100);
 
-/// The reasons why a node did not carry out a request.
+/// The reasons why a node did not execute a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Refusal {
-    /// The node does not lead, or its lease has ended. Nothing happened: try the leader.
+    /// The node does not lead, or its lease has expired. Nothing happened: try the leader.
     NotLeader(Option<(u64, String)>),
-    /// The command is too large. Nothing happened, and another try will not help.
+    /// The command is too large. Nothing happened, and a retry will not help.
     TooLarge(usize),
     /// Nothing happened: the node is stopping, or cannot be reached.
     Unavailable(String),
-    /// The command may have been carried out or not.
+    /// The command may or may not have been executed.
     Unknown(String),
 }
 
 impl Refusal {
-    /// Whether nothing happened and another try may succeed soon.
+    /// Whether nothing happened and a retry may succeed soon.
     fn is_temporary(&self) -> bool {
         match self {
             Self::NotLeader(_) | Self::Unavailable(_) => true,
@@ -51,8 +51,8 @@ impl Refusal {
     }
 }
 
-/// The times of the tries. The first try begins as soon as a leader is known. After a refusal the
-/// next one follows a pause, or begins at once if there is another leader.
+/// Schedules the attempts. The first starts as soon as a leader is known. After a rejection, the
+/// next starts after a pause, or immediately if the leader has changed.
 struct Tries {
     pause: Duration,
     tried: Leadership,
@@ -68,8 +68,8 @@ impl Tries {
         }
     }
 
-    /// Waits for a leader, since no other node can carry out the request. Ends early when this node
-    /// stops.
+    /// Waits for a leader, since no other node can execute the request. Returns early when this
+    /// node stops.
     async fn begin(&mut self, stop: &CancellationToken) {
         let is_known = |leadership: &Leadership| leadership.leader.is_some();
         tokio::select! {
@@ -105,8 +105,8 @@ impl<M: Machine> Inner<M> {
         if command.len() > self.limits.max_command_bytes {
             return Err(self.too_large(command.len()));
         }
-        // This is set while a command is on its way: after a deadline in that time, the outcome is
-        // unknown.
+        // This is set while a command is in flight: if the deadline passes in that time, the
+        // outcome is unknown.
         let sent = AtomicBool::new(false);
         let tries = self.propose_somewhere(command, repeatable, &sent);
         match tokio::time::timeout(self.limits.request_timeout, tries).await {
@@ -125,7 +125,7 @@ impl<M: Machine> Inner<M> {
         }
     }
 
-    /// Waits until this node has applied everything that was committed when the call began.
+    /// Waits until this node has applied everything that was committed when the call started.
     pub(super) async fn read_index(&self) -> Result<u64, ReadError> {
         let tries = self.read_index_somewhere();
         let no_leader = || ReadError::NoLeader {
@@ -149,7 +149,7 @@ impl<M: Machine> Inner<M> {
         }
     }
 
-    /// Tries until a leader accepted the command. The caller sets the deadline.
+    /// Retries until a leader accepts the command. The caller sets the deadline.
     async fn propose_somewhere(
         &self,
         command: Bytes,
@@ -171,7 +171,7 @@ impl<M: Machine> Inner<M> {
                     let id = leader.0;
                     let forward = self.forward(leader, command.clone());
                     let late = || Refusal::Unknown(format!("node {id} leads no more"));
-                    // A command that may be repeated need not wait.
+                    // An idempotent command need not wait.
                     let grace = if repeatable {
                         Duration::ZERO
                     } else {
@@ -191,8 +191,8 @@ impl<M: Machine> Inner<M> {
                         unknown = Some(refusal.clone());
                     }
                     tokio::select! {
-                        // An earlier try may have had an effect, even if a later one surely had
-                        // none.
+                        // An earlier attempt may have had an effect, even if a later one certainly
+                        // had none.
                         () = &mut leader_timeout => return Err(unknown.unwrap_or(refusal)),
                         () = tries.pause() => {}
                     }
@@ -202,7 +202,7 @@ impl<M: Machine> Inner<M> {
         }
     }
 
-    /// Tries until a leader with a quorum answered. The caller sets the deadline.
+    /// Retries until a leader with a quorum responds. The caller sets the deadline.
     async fn read_index_somewhere(&self) -> Result<u64, Refusal> {
         let mut tries = Tries::new(self.signals.leadership.clone());
         loop {
@@ -227,8 +227,8 @@ impl<M: Machine> Inner<M> {
         }
     }
 
-    /// Waits for the answer of a leader. Returns `None` when another node leads by now and the
-    /// answer did not come soon after. A leader that was stopped or cut off never answers.
+    /// Waits for a leader's response. Returns `None` if another node has become leader and the
+    /// response did not arrive soon after. A stopped or partitioned leader never responds.
     async fn unless_deposed<T>(
         &self,
         id: u64,
@@ -269,8 +269,8 @@ impl<M: Machine> Inner<M> {
         if self.stop.is_cancelled() {
             return Err(Refusal::Unavailable("this node is stopping".to_owned()));
         }
-        // The command could be written here but not committed, and the caller would wait without an
-        // answer.
+        // The command could be written here but not committed, and the caller would wait without a
+        // response.
         if self.has_lost_quorum() {
             return Err(Refusal::NotLeader(None));
         }
@@ -286,8 +286,8 @@ impl<M: Machine> Inner<M> {
         }
     }
 
-    /// Whether this node believes that it leads, but has heard no majority for so long that another
-    /// node may lead.
+    /// Whether this node believes that it leads, but has not heard from a majority for so long that
+    /// another node may lead.
     pub(super) fn has_lost_quorum(&self) -> bool {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
@@ -373,7 +373,7 @@ impl<M: Machine> Inner<M> {
     }
 }
 
-/// Returns a refusal in the wire format.
+/// Returns a rejection in the wire format.
 pub(super) fn refusal_to_pb(refusal: Refusal) -> pb::ForwardRefusal {
     use pb::forward_refusal::Kind;
     let (kind, leader, detail) = match refusal {
@@ -389,7 +389,7 @@ pub(super) fn refusal_to_pb(refusal: Refusal) -> pb::ForwardRefusal {
     }
 }
 
-/// Reads a refusal from the wire. An unknown refusal of a newer release counts as an unknown
+/// Reads a rejection from the wire. An unknown rejection from a newer release counts as an unknown
 /// outcome.
 fn refusal_from_pb(refusal: pb::ForwardRefusal) -> Refusal {
     use pb::forward_refusal::Kind;

@@ -79,7 +79,7 @@ impl<M: Machine, P: NamedService> Service<Request<Body>> for GroupsService<M, P>
     }
 }
 
-/// The group's number, and the address without what names the group.
+/// Splits a URI into the group number and the URI without the group prefix.
 fn split(name: &str, uri: &Uri) -> Option<(usize, Uri)> {
     let rest = uri.path().strip_prefix('/')?.strip_prefix(name)?;
     let (number, _) = rest.strip_prefix('/')?.split_once('/')?;

@@ -1,4 +1,4 @@
-//! The replicated state machine in the view of consensus: bytes in, bytes out. This module has the
+//! The replicated state machine as seen by consensus: bytes in, bytes out. This module has the
 //! trait of the machine and the cell in which consensus keeps it. The machine itself is elsewhere.
 
 use std::fmt;
@@ -14,9 +14,9 @@ pub trait Machine: Sized + Send + Sync + 'static {
     /// (`Consensus::level`).
     const LEVEL: u32 = 0;
 
-    /// Returns the highest level of the commands that were surely applied. Every member can read
+    /// Returns the highest level of the commands that were certainly applied. Every member can read
     /// them, or it could not have applied the log. So a node that has just started need not hear
-    /// all others first.
+    /// from all others first.
     fn proven_level(&self) -> u32 {
         0
     }
@@ -37,7 +37,7 @@ pub trait Machine: Sized + Send + Sync + 'static {
     }
 
     /// Reads a state that [`Machine::snapshot`] wrote. The reading takes as long as the writing. It
-    /// needs no machine, so others can still read the present one.
+    /// needs no machine, so others can still read the current one.
     fn thaw(bytes: &[u8]) -> Result<SwapState<Self>, RestoreError>;
 
     /// Replaces the state by one that [`Machine::snapshot`] wrote. After an error the state is as
@@ -52,11 +52,11 @@ pub trait Machine: Sized + Send + Sync + 'static {
     fn after_apply(&self) {}
 }
 
-/// A function that makes the bytes of a snapshot. It needs a thread that may block.
+/// A function that serializes a snapshot. It needs a blocking thread.
 pub type WriteSnapshot = Box<dyn FnOnce() -> Vec<u8> + Send + Sync>;
 
-/// A function that puts a read state into the machine. It then owns the old state, and a thread
-/// that may block has to drop it.
+/// A function that puts a deserialized state into the machine. It then owns the old state, and a
+/// blocking thread has to drop it.
 pub type SwapState<M> = Box<dyn FnMut(&mut M) + Send>;
 
 /// The error for a snapshot that the machine cannot read.
@@ -64,7 +64,7 @@ pub type SwapState<M> = Box<dyn FnMut(&mut M) + Send>;
 #[error("snapshot cannot be read: {0}")]
 pub struct RestoreError(pub String);
 
-/// Refuses a snapshot of a state with commands of `level`, if this release cannot read them.
+/// Rejects a snapshot of a state with commands of `level`, if this release cannot read them.
 /// Otherwise the release would drop the parts that it does not know.
 pub(crate) fn check_level<M: Machine>(level: u32) -> Result<(), RestoreError> {
     if level <= M::LEVEL {
@@ -106,7 +106,7 @@ impl<M: Machine> MachineCell<M> {
     }
 
     /// Runs `f` on the machine while no command is being applied. If the machine panicked in
-    /// `apply`, the Raft core (and so the process) has ended by then. The machine's lock does not
+    /// `apply`, the Raft core (and so the process) has exited by then. The machine's lock does not
     /// stay poisoned.
     pub(super) fn read<T>(&self, f: impl FnOnce(&M) -> T) -> T {
         f(&self.machine.read().unwrap_or_else(PoisonError::into_inner))

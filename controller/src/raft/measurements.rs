@@ -1,6 +1,6 @@
-//! This node's measurements for elections: the length of the log's flushes, and the pauses between
-//! the leader's heartbeats. A task uses them to allow or delay this node's vote requests. The rules
-//! are in `crate::rules::election`.
+//! This node's measurements for elections: the duration of the log's flushes, and the pauses
+//! between the leader's heartbeats. A task uses them to allow or delay this node's vote requests.
+//! The rules are in `crate::rules::election`.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -12,7 +12,7 @@ use tokio::sync::Notify;
 use super::types::Vote;
 use crate::rules::election::{self, Measured, Worst};
 
-/// The length from which on a flush counts as slow, milliseconds. Such a flush delays everything
+/// The duration from which a flush counts as slow, milliseconds. Such a flush delays everything
 /// that waits for it.
 const SLOW_FLUSH_MS: u64 = 50;
 
@@ -29,7 +29,7 @@ pub(super) struct Measurements {
 struct State {
     flush: Worst,
     gap: Worst,
-    /// The vote of the last leader that was heard, and the time.
+    /// The vote of the last leader that was heard from, and the time.
     last: Option<(Vote, MonotonicMs)>,
     /// The time before which this node does not ask for votes.
     hold_until: MonotonicMs,
@@ -57,13 +57,13 @@ impl Measurements {
         self.now()
     }
 
-    /// Notes the end of a flush of the log that began at `begun`.
+    /// Records the end of a flush of the log that started at `begun`.
     pub(super) fn flushed(&self, begun: MonotonicMs) {
         let now = self.now();
         self.flush_took(now.since(begun));
     }
 
-    /// Notes the length of a flush, milliseconds.
+    /// Records the duration of a flush, milliseconds.
     pub(super) fn flush_took(&self, ms: u64) {
         if ms >= SLOW_FLUSH_MS {
             tracing::debug!(ms, "a flush of the log was slow");
@@ -72,7 +72,7 @@ impl Measurements {
         self.state().flush.add(ms, now);
     }
 
-    /// Notes a message of the leader with this vote.
+    /// Records a message from the leader with this vote.
     pub(super) fn hear(&self, leader: Vote) {
         let now = self.now();
         let mut state = self.state();
@@ -93,7 +93,7 @@ impl Measurements {
         }
     }
 
-    /// Notes that an earlier run wrote the log, with other nodes: see
+    /// Records that an earlier run wrote the log, with other nodes: see
     /// [`election::START_TIMEOUT_MS`].
     pub(super) fn began_anew(&self) {
         let now = self.now();
@@ -101,7 +101,7 @@ impl Measurements {
         state.hold_until = now.plus(election::START_TIMEOUT_MS);
     }
 
-    /// Notes that this node gave its vote, to itself or another.
+    /// Records that this node cast its vote, to itself or another.
     pub(super) fn voted(&self) {
         let hold = election::after_vote_ms(self.measured());
         let until = self.now().plus(hold);
@@ -111,7 +111,7 @@ impl Measurements {
         self.heard.notify_one();
     }
 
-    /// Returns the further silence after which this node may ask for votes.
+    /// Returns the remaining time without a leader after which this node may request votes.
     fn left(&self) -> Duration {
         let timeout = election::leader_timeout_ms(self.measured());
         let now = self.now();

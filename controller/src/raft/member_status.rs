@@ -1,5 +1,5 @@
-//! The role of a node in its group, and the part of the log that a member has. Readiness depends on
-//! the role. The leader needs both to let a learner vote.
+//! The role of a node in its group, and a member's replication progress. Readiness depends on the
+//! role. The leader needs both to let a learner vote.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use super::consensus::Inner;
 use super::machine::Machine;
 use super::types::Membership;
 
-/// The time without an answer to a heartbeat after which a member counts as silent.
+/// The time without a response to a heartbeat after which a member counts as silent.
 const SILENT_AFTER: Duration = Duration::from_secs(3);
 
 /// The role of a node in its group, by the membership in its own log.
@@ -45,10 +45,10 @@ impl MemberStatus {
     }
 }
 
-/// The part of the log that a member has, from its leader's view.
+/// A member's replication progress, as the leader sees it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Progress {
-    /// The member does not answer.
+    /// The member does not respond.
     Silent,
     /// The member lacks this number of entries.
     Behind(u64),
@@ -56,10 +56,11 @@ pub enum Progress {
     CaughtUp,
 }
 
-/// The leader's facts about a member's log. Positions are indexes, `None` before the first entry.
+/// What the leader knows about a member's log. Positions are indexes, `None` before the first
+/// entry.
 #[derive(Debug, Clone, Copy)]
 struct Copied {
-    /// The time since the member last answered; `None` if it never did.
+    /// The time since the member last responded; `None` if it never did.
     silence: Option<Duration>,
     /// The last entry that the member has.
     matched: Option<u64>,

@@ -19,12 +19,12 @@ use super::peers::{Lane, disk_lost, request};
 use super::types::{Member, StoredMembership, TypeConfig};
 use super::watcher::disks;
 
-/// The longest time of a change of the membership. A change is one or two entries of the log, and a
-/// majority has to write them.
+/// Timeout of a membership change. A change is one or two entries of the log, and a majority has to
+/// write them.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(60);
-/// The longest time of a hand-over. A longer one has no advantage over an election.
+/// Timeout of a leadership transfer. A longer one has no advantage over an election.
 const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(1);
-/// The deadline for a peer's answer whether the cluster exists already.
+/// The deadline for a peer's response on whether the cluster exists already.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The members of the cluster that this node knows.
@@ -34,7 +34,7 @@ pub struct Members {
     pub voters: BTreeMap<u64, String>,
     /// The nodes that only get the log.
     pub learners: BTreeMap<u64, String>,
-    /// Whether a change of voters is under way.
+    /// Whether a change of voters is in progress.
     pub changing: bool,
 }
 
@@ -66,7 +66,7 @@ pub(super) struct Heard {
 type WriteError = RaftError<TypeConfig, ClientWriteError<TypeConfig>>;
 
 impl<M: Machine> Inner<M> {
-    /// See [`super::Consensus::initialize`]. So many members have to answer.
+    /// See [`super::Consensus::initialize`]. The given number of members must respond.
     pub(super) async fn initialize(
         &self,
         members: &BTreeMap<u64, String>,
@@ -102,7 +102,7 @@ impl<M: Machine> Inner<M> {
         }
         let nodes = members.iter().zip(answers).map(|((id, addr), answer)| {
             let addr = addr.clone();
-            // The leader writes down the disk of a silent one when it answers.
+            // The leader records a silent member's disk id when that member responds.
             let disk = answer.map(|(_, disk)| disk).unwrap_or_default();
             (*id, Member { addr, disk })
         });
@@ -118,8 +118,8 @@ impl<M: Machine> Inner<M> {
         }
     }
 
-    /// Returns the lowest level of commands that all members can read. It uses the members' answers
-    /// to this and to earlier questions, which are kept in `known`.
+    /// Returns the lowest level of commands that all members can read. It uses the members'
+    /// responses to this and to earlier queries, which are kept in `known`.
     pub(super) async fn level(&self, known: &mut BTreeMap<u64, Heard>) -> u32 {
         let members = self.members();
         let all: Vec<(u64, String)> = members.voters.into_iter().chain(members.learners).collect();
@@ -135,8 +135,8 @@ impl<M: Machine> Inner<M> {
                     },
                 ));
             }
-            // The question goes over every lane that an election needs: an existing connection
-            // saves the time to make one.
+            // The query goes over every lane that an election needs: an existing connection saves
+            // the time to connect.
             let lanes = [Lane::Control, Lane::Log, Lane::Forward];
             let asked = lanes.map(|lane| self.peer_status(*id, address, lane));
             let replies = join_all(asked).await;
@@ -175,7 +175,7 @@ impl<M: Machine> Inner<M> {
         let is_voter = stored.membership().voter_ids().any(|voter| voter == id);
         let known = stored.membership().get_node(&id);
         let Some(status) = self.peer_status(id, address, Lane::Control).await else {
-            // A voter may be away for a while.
+            // A voter may be offline for a while.
             return if is_voter {
                 Ok(())
             } else {
@@ -233,7 +233,7 @@ impl<M: Machine> Inner<M> {
         .await
     }
 
-    /// Runs one change at a time on this node. openraft refuses overlapping changes on other nodes
+    /// Runs one change at a time on this node. openraft rejects overlapping changes on other nodes
     /// (openraft #1351).
     async fn serialised(
         &self,
@@ -263,14 +263,14 @@ impl<M: Machine> Inner<M> {
         }
     }
 
-    /// Reads the membership from this node's log, before the node answers any request. Returns the
+    /// Reads the membership from this node's log, before the node serves any request. Returns the
     /// number of voters.
     pub(super) async fn learn_membership(&self) -> usize {
         let membership = self.raft.with_raft_state(|state| {
             let effective = state.membership_state.effective();
             (effective.voter_ids().count(), disks(effective.membership()))
         });
-        // A stopped Raft answers no request.
+        // A stopped Raft serves no request.
         let (voters, disks) = membership.await.unwrap_or_default();
         self.peers.know_disks(disks);
         voters
@@ -301,7 +301,7 @@ impl<M: Machine> Inner<M> {
         }
         let ids: Vec<u64> = adopted.keys().copied().collect();
         let change = ChangeMembers::SetNodes(adopted);
-        // The next question to the members tries this again.
+        // The next poll of the members retries this.
         match self.change_members(change, true).await {
             Ok(()) => tracing::info!(?ids, "the disk ids of the controllers were recorded"),
             Err(error) => tracing::debug!(?ids, %error, "the disk ids are not recorded yet"),
@@ -316,10 +316,10 @@ impl<M: Machine> Inner<M> {
         members
     }
 
-    /// Starts the second half of a membership change that a former leader began.
+    /// Starts the second half of a membership change that a former leader started.
     pub(super) fn finish_joint_membership(self: &Arc<Self>) {
         let Ok(one) = Arc::clone(&self.changing).try_lock_owned() else {
-            // This node has its own change under way, and that one has a second half too.
+            // This node has its own change in progress, and that one has a second half too.
             return;
         };
         let inner = Arc::clone(self);
@@ -342,7 +342,7 @@ impl<M: Machine> Inner<M> {
         });
     }
 
-    /// Gives the leadership to the voter with the longest log, before an orderly stop. This takes
+    /// Transfers leadership to the voter with the longest log, before an orderly stop. This takes
     /// milliseconds, while an election takes a second. A failure is ignored.
     pub(super) async fn hand_over(&self) {
         let metrics = self.raft.metrics().borrow_watched().clone();
@@ -392,7 +392,7 @@ impl<M: Machine> Inner<M> {
     }
 }
 
-/// Refuses a node that cannot read the commands in the log. It would end, or drop a part of a
+/// Rejects a node that cannot read the commands in the log. It would exit, or drop a part of a
 /// snapshot.
 fn check_release(node: u64, level: u32, needed: u32) -> Result<(), MembershipError> {
     if level >= needed {

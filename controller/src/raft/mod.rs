@@ -16,7 +16,7 @@
 //! consensus.applied_index(), consensus.watch_applied()                // wake when state changed
 //! consensus.members(), add_learner, promote, change_membership, remove, transfer_leader
 //! consensus.member_status(), consensus.progress(id)                        // voters and future voters
-//! consensus.watch_fatal()                                             // Some(reason): end the process
+//! consensus.watch_fatal()                                             // Some(reason): exit the process
 //! consensus.shutdown().await
 //! ```
 //!
@@ -62,7 +62,7 @@ pub use store::OpenError;
 pub use watcher::Leadership;
 
 /// Largest command that `propose` accepts, bytes. Larger documents are blobs, which the command
-/// names by digest.
+/// references by digest.
 pub const MAX_COMMAND_BYTES: usize = hearth_core::limits::COMMAND_MAX_BYTES;
 /// Largest command of any group, bytes: an event of
 /// [`hearth_core::limits::ASYNC_REQUEST_MAX_BYTES`] with its metadata.

@@ -30,7 +30,7 @@ use super::types::{LogId, Member, Snapshot, SnapshotData, TypeConfig, Vote};
 /// Deadline of an append with entries. openraft's own deadline is the heartbeat interval. That is
 /// shorter than one slow fsync of the follower, or one full request on a slow link.
 const APPEND_TIMEOUT: Duration = Duration::from_secs(1);
-/// Size of the pieces of a snapshot.
+/// Size of the chunks of a snapshot.
 const SNAPSHOT_CHUNK_BYTES: usize = 256 * 1024;
 
 type RpcError = RPCError<TypeConfig>;
@@ -58,7 +58,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
     type Network = Peer;
 
     async fn new_client(&mut self, target: u64, node: &Member) -> Peer {
-        // openraft makes this client when a term begins, before the term's own entries.
+        // openraft creates this client when a term starts, before the term's own entries.
         let common = self.log.last().map_or(Common::Unknown, Common::Guess);
         Peer {
             common,
@@ -77,11 +77,11 @@ impl RaftNetworkFactory<TypeConfig> for Network {
 
 /// The last entry that the peer's log shares with this leader's.
 ///
-/// A new leader searches for that entry by halving. With some thousand entries it asks a dozen
+/// A new leader searches for that entry by bisection. With some thousand entries it asks a dozen
 /// times, a few entries each, before the first write of its term can be committed. But the peer
 /// nearly always has all entries that the leader had at its election. So this node first sends an
-/// empty append after those entries. If the peer accepts it, openraft's next questions are answered
-/// from here.
+/// empty append after those entries. If the peer accepts it, openraft's next probes are answered
+/// locally.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Common {
     /// The entry is not known; openraft searches for it.
@@ -140,7 +140,7 @@ impl Peer {
     }
 
     /// Asks whether the peer has the entries that the leader had at its election. openraft handles
-    /// any answer other than yes or no.
+    /// any response other than yes or no.
     async fn ask_common(
         &mut self,
         vote: Vote,
@@ -300,7 +300,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
     }
 }
 
-/// Returns the start message, then the body in pieces.
+/// Returns the start message, then the body in chunks.
 fn snapshot_parts(
     start: pb::SnapshotStart,
     body: Bytes,
@@ -350,8 +350,8 @@ fn transfer_reply(
     })
 }
 
-/// Returns the error for openraft. After `Unreachable`, openraft waits longer before the next try
-/// than after other errors.
+/// Returns the error for openraft. After `Unreachable`, openraft waits longer before the next
+/// attempt than after other errors.
 fn rpc_error(status: &Status) -> RpcError {
     match status.code() {
         Code::Unavailable | Code::FailedPrecondition => {

@@ -19,9 +19,9 @@ pub struct Options {
     /// This node's id, which is unique for ever and not 0. A node that lost its data comes back
     /// under a new id.
     pub node_id: u64,
-    /// The name of the cluster; not empty. Data and peers of another cluster are refused.
+    /// The name of the cluster; not empty. Data and peers of another cluster are rejected.
     pub cluster_id: String,
-    /// The directory of this node's log and snapshots. It is made if it does not exist.
+    /// The directory of this node's log and snapshots. It is created if it does not exist.
     pub data_dir: PathBuf,
     /// The path under which peers of this group are reached, if a controller is a node of several
     /// groups. Empty for the first group. For example `/messages/0`: see [`super::GroupsService`].
@@ -42,16 +42,16 @@ pub struct Options {
     pub clock: SharedClock,
     /// The source of the id of a new disk. Default: the system's randomness.
     pub random: SharedRandom,
-    /// The time for which `propose` and `read_index` try. Default 5 s.
+    /// How long `propose` and `read_index` keep retrying. Default 5 s.
     pub request_timeout: Duration,
-    /// The time for which `propose` waits for a leader before it answers that nothing happened. The
-    /// caller can then ask another node, which may know a leader, since this node may be cut off.
-    /// Default 5 s.
+    /// The time for which `propose` waits for a leader before it reports that nothing happened. The
+    /// caller can then ask another node, which may know a leader, since this node may be
+    /// partitioned. Default 5 s.
     pub leader_timeout: Duration,
     /// The number of commands between two snapshots. Default 5,000.
     pub snapshot_every: u64,
     /// The number of applied commands that stay in the log behind the newest snapshot. So a node
-    /// that was away for a moment needs no snapshot, and an older snapshot can replace a damaged
+    /// that was offline for a moment needs no snapshot, and an older snapshot can replace a damaged
     /// one. With [`u64::MAX`] only [`super::Consensus::purge_log`] shortens the log. Default 6,000.
     pub keep_applied: u64,
 }
@@ -103,18 +103,18 @@ impl Options {
     }
 }
 
-/// The deadline for the answer to a ping, when little data is under way before it.
+/// The ping timeout when little data is in flight ahead of the ping.
 pub(super) const PING_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The factory of channels to peers. Channels connect at their first use and are kept. TLS and the
-/// simulation's network are added here.
+/// The factory of channels to peers. Channels connect at their first use and are cached. TLS and
+/// the simulation's network are added here.
 pub trait Dialer: Send + Sync + fmt::Debug + 'static {
     /// Returns a channel to `address` that connects at its first use.
     fn dial(&self, address: &str) -> Result<Channel, String> {
         self.dial_pinged(address, PING_TIMEOUT)
     }
 
-    /// Does the same as [`Dialer::dial`]. A ping without an answer within `timeout` ends the
+    /// Does the same as [`Dialer::dial`]. A ping without a response within `timeout` closes the
     /// connection.
     fn dial_pinged(&self, address: &str, timeout: Duration) -> Result<Channel, String>;
 }
@@ -136,7 +136,7 @@ impl Dialer for PlainDialer {
 }
 
 /// Sets the options of every peer channel. A partition leaves TCP connections open, so keep-alive
-/// has to find it.
+/// has to detect it.
 fn tune(endpoint: Endpoint, ping_timeout: Duration) -> Endpoint {
     endpoint
         .connect_timeout(Duration::from_secs(1))

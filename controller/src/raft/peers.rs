@@ -1,5 +1,5 @@
-//! Channels to the other controllers. They connect at their first use and are kept, one for each
-//! peer and lane. Their messages are made elsewhere.
+//! Channels to the other controllers. They connect at their first use and are cached, one for each
+//! peer and lane. Their messages are built elsewhere.
 
 use std::collections::BTreeMap;
 use std::error::Error as _;
@@ -19,8 +19,8 @@ use super::options::{Dialer, PING_TIMEOUT};
 /// headers.
 pub(super) const MAX_MESSAGE_BYTES: usize = 4 * 1024 * 1024;
 
-/// The deadline for the answer to a ping that waits behind a part of a snapshot. A peer lets others
-/// send 4 MiB at once. The slowest allowed connection
+/// The deadline for the response to a ping that waits behind a part of a snapshot. A peer lets
+/// others send 4 MiB at once. The slowest allowed connection
 /// ([`super::config::SNAPSHOT_BYTES_PER_SECOND`]) needs this time for that.
 const SNAPSHOT_PING_TIMEOUT: Duration = Duration::from_secs(6);
 
@@ -159,11 +159,11 @@ impl Peers {
         })
     }
 
-    /// Refuses messages from or to a node that has lost its original disk. Such a node has
+    /// Rejects messages from or to a node that has lost its original disk. Such a node has
     /// forgotten its promises, so it neither votes nor acknowledges.
     pub(super) fn check_disks(&self, header: &pb::PeerHeader) -> Result<(), DiskLost> {
         let from = header.from_node;
-        // A sender of an earlier release names no disk.
+        // A sender of an earlier release sends no disk id.
         if let Some(known) = self.known_disk(from)
             && !header.from_disk.is_empty()
             && header.from_disk != known
@@ -181,7 +181,7 @@ impl Peers {
         Err(DiskLost::Ours(text))
     }
 
-    /// Refuses requests of another cluster and requests for another node.
+    /// Rejects requests from another cluster and requests for another node.
     pub(super) fn check<'a>(
         &self,
         header: Option<&'a pb::PeerHeader>,
@@ -207,16 +207,17 @@ impl Peers {
     }
 }
 
-/// The node with a new disk, which is the reason to refuse a message.
+/// Which node has a new disk. That is the reason to reject a message.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum DiskLost {
-    /// The other node has another disk.
+    /// The other node has a different disk.
     Theirs(String),
-    /// This node has another disk and must end.
+    /// This node has a different disk and must exit.
     Ours(String),
 }
 
-/// Returns the diagnosis for a node with another log than the cluster knows, and the remedy.
+/// Returns the diagnosis for a node with a different log from the one the cluster knows, and the
+/// remedy.
 pub(super) fn disk_lost(node: u64, known: &str, found: &str) -> String {
     format!(
         "controller {node} has lost its data: the cluster knows it by the disk {known}, and its data directory is that of {found}. \
@@ -224,7 +225,7 @@ pub(super) fn disk_lost(node: u64, known: &str, found: &str) -> String {
     )
 }
 
-/// Returns the refusal of a peer's request.
+/// Builds the status that rejects a peer's request.
 pub(super) fn refusal(code: ErrorCode, message: impl Into<String>) -> Status {
     to_status(&Error::new(code, message.into()))
 }

@@ -1,5 +1,6 @@
-//! A data directory that begins with a snapshot made elsewhere, and the vote for it. The node that
-//! opens it is alone. It elects itself in a later term, and continues from the snapshot's index.
+//! A data directory that starts with a snapshot created elsewhere, and the vote for it. The node
+//! that opens it is alone. It elects itself in a later term, and continues from the snapshot's
+//! index.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -14,7 +15,7 @@ use super::storage::Storage;
 use super::store::{self, OpenError, Owner};
 use super::types::{LeaderId, LogId, Member, Membership, SnapshotMeta, StoredMembership, Vote};
 
-/// The start of a new cluster of one node.
+/// The initial state of a new cluster of one node.
 #[derive(Clone, Debug)]
 pub struct Seed {
     /// The node's id.
@@ -31,19 +32,19 @@ pub struct Seed {
     pub state: Bytes,
 }
 
-/// The reasons why a data directory could not be made.
+/// The reasons why a data directory could not be created.
 #[derive(Debug, thiserror::Error)]
 pub enum SeedError {
     /// The membership is not valid.
     #[error("the membership is refused: {0}")]
     Membership(String),
-    /// The snapshot directory cannot be made.
+    /// The snapshot directory cannot be created.
     #[error("cannot make the snapshot directory")]
     Snapshots(#[source] SnapshotError),
     /// The snapshot cannot be written.
     #[error("cannot write the snapshot")]
     Snapshot(#[source] io::Error),
-    /// The log cannot be made.
+    /// The log cannot be created.
     #[error("cannot make the log")]
     Log(#[source] OpenError),
 }

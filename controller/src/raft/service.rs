@@ -1,4 +1,4 @@
-//! This node's answers to its peers.
+//! The gRPC service that this node offers to its peers.
 
 use std::fmt;
 use std::sync::Arc;
@@ -56,8 +56,8 @@ impl<M: Machine> PeerService<M> {
         Ok(message)
     }
 
-    /// Checks that the header is of this cluster and for this node, and that the connection belongs
-    /// to the sender.
+    /// Checks that the header is from this cluster and for this node, and that the connection
+    /// belongs to the sender.
     fn check(&self, caller: &Extensions, header: Option<&pb::PeerHeader>) -> Result<(), Status> {
         let header = self.inner.peers.check(header)?;
         check_claim(caller, NodeRole::Controller, header.from_node)?;
@@ -76,7 +76,7 @@ impl<M: Machine> PeerService<M> {
         })
     }
 
-    /// Does the same as [`PeerService::check`], for a question that does not depend on disks.
+    /// Does the same as [`PeerService::check`], for a request that does not depend on disks.
     fn check_name(
         &self,
         caller: &Extensions,

@@ -1,5 +1,5 @@
 //! The directory of snapshots. A crash during a write leaves the old snapshot or the new one. The
-//! reader takes the newest whole snapshot. Two snapshots are kept.
+//! reader takes the newest complete snapshot. Two snapshots are kept.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -18,8 +18,8 @@ const KEEP: usize = 2;
 const EXTENSION: &str = "snap";
 const TEMPORARY: &str = "tmp";
 const DAMAGED: &str = "damaged";
-/// Number of tries to read the newest snapshot. It may be deleted before it is read, if two newer
-/// ones were written meanwhile.
+/// Number of attempts to read the newest snapshot. It may be deleted before it is read, if two
+/// newer ones were written meanwhile.
 const TRIES: usize = 10;
 
 /// The reasons why snapshots cannot be used.
@@ -43,7 +43,7 @@ pub enum SnapshotError {
     Unusable {
         /// The last entry that only a snapshot has.
         purged: u64,
-        /// The fault of the newest snapshot.
+        /// What is wrong with the newest snapshot.
         problem: String,
     },
 }
@@ -80,7 +80,7 @@ pub(super) struct Snapshots {
 }
 
 impl Snapshots {
-    /// Opens or makes the directory, and removes the remains of interrupted writes. Blocks.
+    /// Opens or creates the directory, and removes the remains of interrupted writes. Blocks.
     pub(super) fn open(files: Arc<dyn Files>, dir: &Path) -> Result<Self, SnapshotError> {
         files.make_dir(dir).map_err(failed("make", dir))?;
         let snapshots = Self {
@@ -107,8 +107,8 @@ impl Snapshots {
         self.kept.subscribe()
     }
 
-    /// Returns the newest whole snapshot, for the start. A damaged one is moved aside, and an older
-    /// one is used if the log goes back that far. Blocks.
+    /// Returns the newest complete snapshot, for startup. A damaged one is moved aside, and an
+    /// older one is used if the log goes back that far. Blocks.
     pub(super) fn load(
         &self,
         purged: Option<&LogId>,
@@ -150,8 +150,8 @@ impl Snapshots {
     }
 
     /// Returns the newest snapshot, for a peer. The call does not wait for a snapshot that is being
-    /// written, because no command is applied until it returns. A file has its name only when it is
-    /// whole. Blocks.
+    /// written, because no command is applied until it returns. A file gets its final name only
+    /// when it is complete. Blocks.
     pub(super) fn newest(&self) -> io::Result<Option<(SnapshotMeta, Bytes)>> {
         let mut tries = 0;
         loop {

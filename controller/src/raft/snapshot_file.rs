@@ -9,7 +9,7 @@ use hearth_proto::internal::v1::RaftSnapshotHeader;
 use super::codec;
 use super::types::SnapshotMeta;
 
-/// The version of this format. A newer version is refused.
+/// The version of this format. A newer version is rejected.
 const FORMAT_VERSION: u32 = 1;
 /// Largest machine state that a peer may send, bytes. It limits the memory that a peer can make
 /// this node use. It is several times the size that states may reach (metadata see
@@ -20,7 +20,7 @@ const MAX_RECEIVED_BYTES: u64 = 4 * 1024 * 1024 * 1024;
 const MAX_HEADER_BYTES: usize = 64 * 1024;
 const CRC_BYTES: usize = 4;
 
-/// The faults of a snapshot's bytes.
+/// The ways in which a snapshot's bytes can be invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(super) enum FormatError {
     #[error("it is truncated")]
@@ -138,7 +138,7 @@ mod tests {
             assert_eq!(check_announced(&header).is_ok(), is_taken);
             assert!(check_header(&header).is_ok());
         }
-        // A file with that header and no body has no other fault than the missing body.
+        // A file with that header and no body has no other defect than the missing body.
         let header = header.encode_to_vec();
         let mut file = u32::try_from(header.len()).unwrap().to_be_bytes().to_vec();
         file.extend_from_slice(&header);

@@ -54,7 +54,7 @@ impl<M: Machine> StateMachine<M> {
         self.cell.publish(self.applied.map_or(0, |last| last.index));
     }
 
-    /// Applies entries in order, makes them visible, and only then answers their proposers.
+    /// Applies entries in order, makes them visible, and only then responds to their proposers.
     fn apply_chunk(&mut self, entries: Vec<EntryResponder<TypeConfig>>) {
         let cell = Arc::clone(&self.cell);
         let mut replies = Vec::with_capacity(entries.len());
@@ -191,7 +191,7 @@ mod tests {
         }
     }
 
-    /// The snapshot may have hundreds of megabytes, and the runtime's threads have to answer
+    /// The snapshot may have hundreds of megabytes, and the runtime's threads have to respond to
     /// heartbeats.
     #[tokio::test]
     async fn a_snapshot_of_a_peer_is_read_by_a_thread_that_may_block() {

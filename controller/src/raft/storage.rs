@@ -23,7 +23,7 @@ pub type LogValues<'a> = Box<dyn DoubleEndedIterator<Item = io::Result<(LogKey, 
 
 /// The storage of the data that must outlive a controller's process.
 pub trait Storage: Debug + Send + Sync + 'static {
-    /// Opens or makes the database of the log in `dir`. Blocks. The error for damage is
+    /// Opens or creates the database of the log in `dir`. Blocks. The error for damage is
     /// [`io::ErrorKind::InvalidData`].
     fn open_log(&self, dir: &Path) -> io::Result<Arc<dyn LogEngine>>;
 
@@ -44,18 +44,19 @@ pub trait Storage: Debug + Send + Sync + 'static {
     }
 }
 
-/// The database of one node's log: a few marks and an ordered tree of values.
+/// The database of one node's log: a few markers (small key-value records) and an ordered tree of
+/// values.
 ///
 /// Reads see all written data, synced or not. When the machine stops, unsynced data may be lost,
 /// the newest first.
 pub trait LogEngine: Send + Sync + 'static {
-    /// Returns a mark.
+    /// Returns a marker.
     fn mark(&self, key: &[u8]) -> io::Result<Option<Vec<u8>>>;
 
-    /// Sets marks, and deletes those without a value. Either all change or none.
+    /// Sets markers, and deletes those without a value. The change is atomic.
     fn set_marks(&self, marks: &[(&[u8], Option<&[u8]>)]) -> io::Result<()>;
 
-    /// Changes values. Either all change or none.
+    /// Changes values. The change is atomic.
     fn write(&self, changes: Vec<LogChange>) -> io::Result<()>;
 
     /// Returns the values of a range of keys.
@@ -67,7 +68,7 @@ pub trait LogEngine: Send + Sync + 'static {
 
 /// The file system operations that snapshots need. All of them block.
 pub trait Files: Debug + Send + Sync + 'static {
-    /// Makes a directory with its parents, unless it exists.
+    /// Creates a directory with its parents, unless it exists.
     fn make_dir(&self, dir: &Path) -> io::Result<()>;
 
     /// Returns the paths in a directory, in any order.
@@ -107,7 +108,7 @@ impl Storage for MachineStorage {
     }
 }
 
-/// The part of a storage that has the message log.
+/// The part of a storage that holds the message log.
 #[derive(Debug, Clone)]
 pub struct MessageStorage(pub Arc<dyn Storage>);
 

@@ -24,8 +24,8 @@ pub(super) async fn run<M: Machine>(inner: Arc<Inner<M>>, clock: SharedClock) {
                 return;
             },
             () = lead(&inner, &clock), if is_leader => return,
-            // This delays votes if the node lately missed heartbeats of a healthy leader. openraft
-            // alone would wait for a shorter time.
+            // This delays votes if the node recently missed heartbeats of a healthy leader.
+            // openraft alone would wait for a shorter time.
             () = inner.measurements.govern(|may| allow_elections(&inner, may)), if !is_leader => {}
         }
     }
@@ -37,8 +37,8 @@ fn allow_elections<M: Machine>(inner: &Inner<M>, may_elect: bool) {
     config.tick(may_elect);
 }
 
-/// Sends heartbeats until Raft stops. The first one leaves at once: the first entry of a term waits
-/// for a disk, and a follower that knows no leader may ask for votes meanwhile.
+/// Sends heartbeats until Raft stops. The first one is sent immediately: the first entry of a term
+/// waits for a disk, and a follower that knows no leader may ask for votes meanwhile.
 async fn lead<M: Machine>(inner: &Inner<M>, clock: &SharedClock) {
     allow_elections(inner, false);
     while inner.raft.trigger().heartbeat().await.is_ok() {

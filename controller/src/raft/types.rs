@@ -41,7 +41,7 @@ impl fmt::Display for Member {
     }
 }
 
-/// A command of the state machine, as bytes without a meaning here. A clone is cheap.
+/// A command of the state machine, as opaque bytes. A clone is cheap.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct Command(pub(crate) Bytes);
 

@@ -1,6 +1,6 @@
-//! The task that publishes openraft's metrics: the leader, and the reason why the node must end. It
-//! also carries out the leader's only duty at the start of its term: to finish a membership change
-//! that its predecessor began.
+//! The task that publishes openraft's metrics: the leader, and the reason why the node must exit.
+//! It also performs the leader's only duty at the start of its term: to finish a membership change
+//! that its predecessor started.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! The execution of the decisions of `plan`: orders to workers and proposals.
+//! Executes the decisions of `plan`: sends orders to workers and proposes commands.
 
 use std::collections::BTreeMap;
 
@@ -10,12 +10,13 @@ use super::plan::{Action, Wanted};
 use crate::leader::{Done, Term};
 use crate::state::command::Command;
 
-/// Images, and archives, of each account that are examined besides those under way. This limit
-/// counts when thousands wait. It is larger than the number prepared at a time, because functions
-/// that no worker suits take no place. Functions that are settled or given up make room.
+/// Number of images, and of archives, examined per account in addition to those in progress. The
+/// limit matters when thousands are waiting. It is larger than the number prepared concurrently,
+/// because functions without a suitable worker take no slot. Functions that are settled or
+/// abandoned free their slot.
 const FUNCTIONS_LOOKED_AT: usize = 128;
 
-/// Returns the needs of a function that waits for a worker.
+/// Returns the requirements of a function that waits for a worker.
 fn wanted(function: &Function) -> Wanted {
     Wanted {
         key: function.version_key(&function.latest),
@@ -26,7 +27,7 @@ fn wanted(function: &Function) -> Wanted {
 }
 
 impl Term {
-    /// Compares the wanted state with the workers' reports, and acts.
+    /// Compares the desired state with the workers' reports, and acts.
     pub(crate) fn reconcile(&mut self) {
         let now = self.now();
         let preparations = &self.preparations;
@@ -43,7 +44,7 @@ impl Term {
             let all: BTreeMap<_, _> = all.map(|w| (w.key.clone(), w)).collect();
             all.into_values().collect()
         });
-        // With a thousand workers the list is costly, so it is made only if needed.
+        // With a thousand workers the list is costly, so it is built only if needed.
         let hosts = if unsettled.is_empty() {
             Vec::new()
         } else {

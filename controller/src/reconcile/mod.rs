@@ -1,6 +1,7 @@
-//! From what was asked for to what is: functions that are new or being changed are prepared on
-//! workers, and settled by what the workers say; provisioned concurrency is spread over workers
-//! (`provision`). `plan` decides, `observed` is what workers reported, `execute` carries out.
+//! Reconciles the desired and the actual state. New or changed functions are prepared on workers,
+//! and settled according to the workers' reports. Provisioned concurrency is spread over workers
+//! (`provision`). `plan` decides, `observed` holds what workers reported, and `execute` applies the
+//! decisions.
 
 pub(crate) mod execute;
 pub(crate) mod observed;

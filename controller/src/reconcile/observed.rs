@@ -12,7 +12,7 @@ use super::plan::Host;
 /// "A pool with more than one permit is granted to at least two workers" (`hearth_core::permits`).
 const HOLDERS_MIN: usize = 2;
 
-/// A worker in session.
+/// A worker with an open session.
 #[derive(Clone, Debug)]
 pub(crate) struct Worker {
     pub(crate) incarnation: Incarnation,
@@ -27,19 +27,19 @@ pub(crate) struct Worker {
     pub(crate) drain_sent: Option<bool>,
     /// The time of the newest report.
     pub(crate) last_heard: MonotonicMs,
-    /// Invocations in flight, of all pools. [`Observed::on_load`] alone changes the number.
+    /// Invocations in flight, of all pools. Only [`Observed::on_load`] changes the number.
     pub(crate) in_flight: u32,
     pub(crate) kept: BTreeMap<PoolKey, Kept>,
 }
 
 impl Worker {
-    /// Whether sandboxes for this place may be made on the worker.
+    /// Whether sandboxes for this placement may be created on the worker.
     pub(crate) fn is_in(&self, place: Option<&Place>) -> bool {
         Place::allows(place, &self.labels)
     }
 
-    /// Whether the worker has sent a report in this session. Each report is answered with the
-    /// operator's request.
+    /// Whether the worker has sent a report in this session. The response to each report carries
+    /// the operator's request.
     pub(crate) fn has_reported(&self) -> bool {
         self.drain_sent.is_some()
     }
@@ -51,16 +51,16 @@ pub(crate) struct Kept {
     /// Sandboxes that have completed their init phase.
     pub(crate) ready: u32,
     pub(crate) starting: u32,
-    /// The reason why the last sandbox could not be made.
+    /// The reason why the last sandbox could not be created.
     pub(crate) failure: Option<String>,
 }
 
-/// All workers in session, in the order in which they get work.
+/// All workers with an open session, in the order in which they get work.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Observed {
     workers: BTreeMap<NodeId, Worker>,
-    /// Invocations in flight as reported, and the permits given since. Without the latter, all work
-    /// between two reports would go to one worker.
+    /// Invocations in flight as reported, and the permits granted since. Without the latter, all
+    /// work between two reports would go to one worker.
     loads: BTreeMap<NodeId, u32>,
     /// The same numbers as in `loads`, in order.
     by_load: BTreeSet<(u32, NodeId)>,
@@ -93,7 +93,7 @@ impl Observed {
         }
     }
 
-    /// Notes a worker's report of its invocations in flight.
+    /// Records a worker's report of its invocations in flight.
     pub(crate) fn on_load(&mut self, id: NodeId, in_flight: u32) {
         if let Some(worker) = self.workers.get_mut(&id) {
             worker.in_flight = in_flight;
@@ -101,7 +101,7 @@ impl Observed {
         }
     }
 
-    /// Notes that a worker is about to get so many more permits.
+    /// Records that a worker is about to get this many more permits.
     pub(crate) fn on_given(&mut self, id: NodeId, permits: u32) {
         if let Some(load) = self.loads.get(&id) {
             let load = load.saturating_add(permits);
@@ -121,16 +121,17 @@ impl Observed {
         self.workers.iter().map(|(id, worker)| (*id, worker))
     }
 
-    /// Returns the workers that take work and have reported at `since` or later.
+    /// Returns the workers that accept work and have reported at `since` or later.
     pub(super) fn available(&self, since: MonotonicMs) -> impl Iterator<Item = (NodeId, &Worker)> {
         self.iter().filter(move |(_, w)| is_available(w, since))
     }
 
-    /// Returns workers for `LeaderPermits::plan_grow`: the `holders`, which have permits already,
-    /// and up to `others` of the workers with room, the least loaded first. Room is free memory. If
-    /// no worker has free memory, every worker that is large enough has room, since it can end idle
-    /// sandboxes of other functions. A worker outside the function's `place` has no room, nor has
-    /// an `ejected` one. No gateway that asks would send there, but idle permits there may move.
+    /// Returns workers for `LeaderPermits::plan_grow`: the `holders`, which already have permits,
+    /// and up to `others` of the workers with capacity, least loaded first. Capacity means free
+    /// memory. If no worker has free memory, every worker that is large enough has capacity, since
+    /// it can terminate idle sandboxes of other functions. A worker outside the function's `place`
+    /// has no capacity, nor has an `ejected` one. No requesting gateway would send there, but idle
+    /// permits there may move.
     pub(crate) fn candidates(
         &self,
         (memory_mib, place): (u32, Option<&Place>),
@@ -149,7 +150,7 @@ impl Observed {
         let mut chosen: BTreeMap<NodeId, &Worker> =
             usable().filter(|(_, w)| is_free(w)).take(others).collect();
         let anyone_free = !chosen.is_empty();
-        // If only one worker has room, a crowded one may still be the second holder.
+        // If only one worker has capacity, a crowded one may still be the second holder.
         if chosen.len() < HOLDERS_MIN.min(others) {
             let large = usable().filter(|(_, w)| is_large(w));
             let lacking = if anyone_free { HOLDERS_MIN } else { others };
@@ -201,7 +202,7 @@ impl Observed {
     }
 }
 
-/// Whether the worker takes work, and its newest report came at `since` or later.
+/// Whether the worker accepts work, and its newest report came at `since` or later.
 fn is_available(worker: &Worker, since: MonotonicMs) -> bool {
     !worker.draining && worker.last_heard >= since
 }
@@ -213,7 +214,7 @@ mod tests {
 
     const NOW: MonotonicMs = MonotonicMs(1_000);
 
-    /// Returns workers 1, 2, ... with so much free memory of 1,000 MB.
+    /// Returns workers 1, 2, ... with the given free memory, out of 1,000 MB each.
     fn observed(free: &[u64]) -> Observed {
         let mut observed = Observed::default();
         for (id, free_memory_mib) in (1..).zip(free) {

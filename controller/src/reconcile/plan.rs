@@ -1,16 +1,16 @@
-//! The choice of workers that prepare a version, and the end of a creation or update. The module is
-//! pure: time is an argument.
+//! The choice of workers that prepare a version, and the completion of a creation or update. The
+//! module is pure: time is an argument.
 //!
 //! ```text
 //! seen -> Prepare to two workers -> first `Prepared ok` ----------------------> Settle(Successful)
 //!             ^   |                                    not before 250 ms
-//!             +---+ no answer for 5 s: again, to another worker if there is one
+//!             +---+ no response for 5 s: again, to another worker if there is one
 //!                 |             (an image: to the same ones, for 10 minutes)
-//!                 | every answer a failure, and no other worker to ask -------> Settle(Failed)
-//! seen -> workers in session, and for 3 s none of them suits -----------------> Settle(Failed)
+//!                 | every reply a failure, and no other worker to ask -------> Settle(Failed)
+//! seen -> workers connected, and for 3 s none of them suits -----------------> Settle(Failed)
 //! ```
 //!
-//! Without any worker in session the version waits: a cluster that is starting proves nothing about
+//! Without any worker connected the version waits: a cluster that is starting proves nothing about
 //! the function.
 
 use std::cmp::Reverse;
@@ -25,7 +25,7 @@ use crate::state::command::Settled;
 
 /// "GetFunction straight after an update must still show InProgress even if the work took no time."
 const SETTLE_AFTER_MS: u64 = 250;
-/// Time after which a worker that has not answered counts as slow or lost.
+/// Time after which a worker that has not responded counts as slow or lost.
 const ASK_AGAIN_MS: u64 = 5_000;
 /// The same time for an image, which may take minutes to pull. Another worker would pull it too,
 /// and registries limit the number of requests.
@@ -33,18 +33,20 @@ const IMAGE_TIMEOUT_MS: u64 = 10 * 60 * 1_000;
 /// Age of a preparation up to which a late worker is waited for after a failure elsewhere. The late
 /// worker may still be preparing.
 const LATE_MS: u64 = 60_000;
-/// Time after which a version that no worker in session suits is given up. It is long enough for
-/// the workers to reconnect to a new leader one after the other, and short for a waiting person.
+/// Time after which a version fails if no connected worker is suitable. It is long enough for the
+/// workers to reconnect to a new leader one after the other, and short enough for a waiting user.
 const NOBODY_SUITS_MS: u64 = 3_000;
 /// Time after which a settlement that is still not in the state is proposed again.
 const PROPOSE_AGAIN_MS: u64 = 1_000;
-/// Workers that are asked at a time. With a second one, a lost host does not delay a deployment.
+/// Number of workers asked concurrently. With a second one, a lost host does not delay a
+/// deployment.
 const WORKERS_ASKED: usize = 2;
-/// Versions of a kind in preparation at a time; more wait. This bounds the messages of one tick.
-/// Images and archives are counted apart, so that images, which may take minutes, do not delay
+/// Maximum concurrent preparations per kind; more wait. This bounds the messages of one tick.
+/// Images and archives are counted separately, so that images, which may take minutes, do not delay
 /// archives.
 const PREPARING_MAX: usize = 256;
-/// Versions of a kind in preparation for one account. So a slow registry delays only its own users.
+/// Maximum concurrent preparations per kind and account. So a slow registry delays only its own
+/// users.
 const ACCOUNT_PREPARING_MAX: usize = 64;
 
 /// A version that waits for a worker.
@@ -56,7 +58,7 @@ pub(crate) struct Wanted {
     pub runtime: Option<String>,
     /// Memory of a sandbox, MB.
     pub memory_mib: u32,
-    /// The place where the version may run.
+    /// The placement constraint: where the version may run.
     pub place: Option<Place>,
 }
 
@@ -65,7 +67,7 @@ pub(crate) struct Wanted {
 pub(crate) struct Host {
     /// The id of the worker.
     pub worker: NodeId,
-    /// Memory not given to sandboxes, MB.
+    /// Memory not allocated to sandboxes, MB.
     pub free_memory_mib: u64,
     /// Memory it has for sandboxes, MB.
     pub memory_mib: u64,
@@ -106,7 +108,7 @@ impl Wanted {
         }
     }
 
-    /// Returns the reason why none of `hosts` suits, and the remedy.
+    /// Returns the reason why none of `hosts` is suitable, and the remedy.
     fn lacking(&self, hosts: &[Host]) -> StateReason {
         let runtime = self.runtime.as_deref().unwrap_or_default();
         let in_place = || hosts.iter().filter(|h| h.is_in(self.place.as_ref()));
@@ -145,7 +147,7 @@ pub(crate) enum Action {
         /// The version to prepare.
         key: VersionKey,
     },
-    /// Propose the end of a creation or update.
+    /// Propose the completion of a creation or update.
     Settle {
         /// The version that is settled.
         key: VersionKey,
@@ -156,7 +158,7 @@ pub(crate) enum Action {
 
 #[derive(Clone, Debug)]
 struct Asked {
-    /// The time from which the worker's answer is waited for.
+    /// The time when the wait for the worker's response started.
     since: MonotonicMs,
     /// The time of the last order to the worker.
     repeated: MonotonicMs,
@@ -165,7 +167,7 @@ struct Asked {
 }
 
 impl Asked {
-    /// Whether the worker may still answer in time.
+    /// Whether the worker may still respond in time.
     fn is_awaited(&self, timeout_ms: u64, now: MonotonicMs) -> bool {
         self.answer.is_none() && now.since(self.since) < timeout_ms
     }
@@ -178,11 +180,11 @@ struct Preparation {
     proposed: Option<MonotonicMs>,
 }
 
-/// The workers as one run of the plan finds them.
+/// The workers as one run of the plan sees them.
 struct Workers<'a> {
     hosts: &'a [Host],
     present: BTreeSet<NodeId>,
-    /// Preparations that each worker was asked for and has not answered.
+    /// Preparations that each worker was asked for and has not responded to.
     preparing: BTreeMap<NodeId, usize>,
 }
 
@@ -211,7 +213,7 @@ impl<'a> Workers<'a> {
     }
 }
 
-/// The taken places for preparations.
+/// The occupied preparation slots.
 #[derive(Debug, Default)]
 struct Places<'a> {
     /// Counts by kind. The key is true for images.
@@ -220,8 +222,7 @@ struct Places<'a> {
 }
 
 impl<'a> Places<'a> {
-    /// Returns the places taken by versions of the kind of `wanted`, and those taken by its
-    /// account.
+    /// Returns the slots used by versions of the kind of `wanted`, and those used by its account.
     fn taken(&mut self, wanted: &'a Wanted) -> (&mut usize, &mut usize) {
         let kind = wanted.is_image();
         let account = (kind, &wanted.key.account);
@@ -247,19 +248,19 @@ impl<'a> Places<'a> {
     }
 }
 
-/// A version that no worker in session suits.
+/// A version for which no connected worker is suitable.
 #[derive(Clone, Debug)]
 struct Unsuited {
     since: MonotonicMs,
     proposed: Option<MonotonicMs>,
 }
 
-/// Preparations under way.
+/// Preparations in progress.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Preparations {
     under_way: BTreeMap<VersionKey, Preparation>,
-    /// Versions that no worker suits. There are at most [`PREPARING_MAX`] too: each is given up
-    /// soon and makes room.
+    /// Versions without a suitable worker. There are also at most [`PREPARING_MAX`]: each soon
+    /// fails and frees its slot.
     unsuited: BTreeMap<VersionKey, Unsuited>,
 }
 
@@ -269,7 +270,7 @@ impl Preparations {
         self.under_way.keys().chain(self.unsuited.keys())
     }
 
-    /// Notes a worker's answer. An answer for a version that does not wait any more is ignored.
+    /// Records a worker's response. A response for a version that is no longer pending is ignored.
     pub(crate) fn on_prepared(
         &mut self,
         worker: NodeId,
@@ -285,8 +286,8 @@ impl Preparations {
         }
     }
 
-    /// Returns the tasks that are due now. `wanted` has every version that waits, `hosts` every
-    /// worker in session.
+    /// Returns the tasks that are due now. `wanted` has every pending version, `hosts` every
+    /// connected worker.
     pub(crate) fn plan(
         &mut self,
         wanted: &[Wanted],
@@ -322,7 +323,7 @@ impl Preparations {
                 .entry(wanted.key.clone())
                 .or_insert_with(|| Preparation::since(now));
             preparation.plan(wanted, &mut workers, now, &mut actions);
-            // A version that no worker can prepare must not keep the place of one that can be
+            // A version that no worker can prepare must not hold the slot of one that can be
             // prepared.
             if preparation.asked.is_empty() {
                 self.under_way.remove(&wanted.key);
@@ -379,7 +380,7 @@ impl Preparation {
         now: MonotonicMs,
         actions: &mut Vec<Action>,
     ) {
-        // A worker that left without an answer will never answer.
+        // A worker that left without responding will never respond.
         self.asked
             .retain(|id, a| a.answer.is_some() || workers.present.contains(id));
         let answers = || self.asked.values().filter_map(|a| a.answer.as_ref());
@@ -421,8 +422,8 @@ impl Preparation {
         }
     }
 
-    /// Repeats the order to workers with a late answer. The order or the answer may be lost with
-    /// the worker's session. A worker that still prepares the version goes on.
+    /// Resends the order to workers whose response is late. The order or the response may have been
+    /// lost with the worker's session. A worker that is still preparing the version continues.
     fn ask_again(
         &mut self,
         wanted: &Wanted,
@@ -463,10 +464,10 @@ impl Preparation {
         hosts
     }
 
-    /// Returns the reason why the version cannot be made, if that is final.
+    /// Returns the reason why the version cannot be prepared, if that is final.
     fn failure(&self, suitable: &[&Host], waiting: usize, now: MonotonicMs) -> Option<StateReason> {
         let answers = || self.asked.values().filter_map(|a| a.answer.as_ref());
-        // One failure may be the worker's own fault. It counts if a second worker fails too, or if
+        // One failure may be specific to that worker. It counts if a second worker fails too, or if
         // there is no other worker.
         let failures = answers().count();
         let is_hopeless = now.since(self.since) >= LATE_MS;

@@ -1,4 +1,4 @@
-//! Tests of the choice of workers and of the ends of preparations, as tables.
+//! Tests of the choice of workers and of the completion of preparations, as tables.
 
 use super::*;
 use hearth_core::ids::Version;
@@ -123,7 +123,7 @@ fn without_a_worker_in_session_it_waits() {
     other.runtimes.clear();
     for now in [0, 10_000, 100_000] {
         assert_eq!(plan.plan(&f, &[], at(now)), []);
-        // The worker was there for a moment and left again: the wait begins anew.
+        // The worker was connected for a moment and left again: the wait restarts.
         let shortly = plan.plan(&f, std::slice::from_ref(&other), at(now + 1));
         assert_eq!(shortly, []);
     }
@@ -268,7 +268,7 @@ fn preparations_are_spread_over_the_workers() {
     assert_eq!(asked, [1, 1, 1, 2, 2, 2, 3, 3, 3, 4, 4, 4]);
 }
 
-/// Returns so many functions for each of so many accounts.
+/// Returns the given number of functions for each of the given number of accounts.
 fn waiting(accounts: usize, functions: usize) -> Vec<Wanted> {
     let all = (0..accounts).flat_map(|account| (0..functions).map(move |i| (account, i)));
     let all = all.map(|(account, i)| {

@@ -1,5 +1,5 @@
 //! Provisioned concurrency: its spread over workers, and its status. A worker's grant of a
-//! version's pool is its order to keep as many sandboxes. `hearth_core::permits` decides which
+//! version's pool is its order to keep that many sandboxes. `hearth_core::permits` decides which
 //! workers get the grants.
 
 use std::collections::BTreeMap;
@@ -26,7 +26,7 @@ fn is_look_due(unplaced: usize, looked_ago_ms: u64) -> bool {
     unplaced == 0 || looked_ago_ms >= each_ms.max(UNPLACED_MIN_MS)
 }
 
-/// The needs of a version with a provisioned pool.
+/// The requirements of a version with a provisioned pool.
 #[derive(Clone, Debug)]
 struct Needs {
     runtime: Option<String>,
@@ -46,16 +46,17 @@ fn needs(state: &State, pool: &PoolKey) -> Option<Needs> {
     })
 }
 
-/// Memory of a worker that is not promised to any sandbox, MB.
+/// Memory of a worker that is not committed to any sandbox, MB.
 #[derive(Clone, Copy, Debug, Default)]
 struct Room {
-    /// Memory that not even an idle sandbox has.
+    /// Memory that no sandbox uses, not even an idle one.
     free_mib: u64,
-    /// Free memory, and the memory of idle and running sandboxes of other kinds, which make room.
+    /// Free memory, and the memory of idle and running sandboxes of other kinds, which can be
+    /// evicted.
     whole_mib: u64,
 }
 
-/// Returns the room of every worker, less the present and coming provisioned shares.
+/// Returns the available memory of every worker, minus the current and pending provisioned shares.
 fn rooms(state: &State, observed: &Observed, since: MonotonicMs) -> BTreeMap<NodeId, Room> {
     let mut rooms: BTreeMap<NodeId, Room> = observed
         .available(since)
@@ -87,7 +88,7 @@ fn rooms(state: &State, observed: &Observed, since: MonotonicMs) -> BTreeMap<Nod
     rooms
 }
 
-/// Returns the workers that could run a version, with as much room as `room_mib` says.
+/// Returns the workers that could run a version, with the available memory that `room_mib` gives.
 fn hosts(
     observed: &Observed,
     rooms: &BTreeMap<NodeId, Room>,
@@ -109,8 +110,8 @@ fn hosts(
 }
 
 /// Returns workers for the part of a pool that no worker has yet. They are chosen by free memory.
-/// If no worker has enough, the memory that others could make free counts too. A worker that failed
-/// to make its sandboxes gets more only if no other worker can take them.
+/// If no worker has enough, the memory that others could free up counts too. A worker that failed
+/// to create its sandboxes gets more only if no other worker can take them.
 fn hosts_for_more(
     observed: &Observed,
     rooms: &BTreeMap<NodeId, Room>,
@@ -135,8 +136,8 @@ fn hosts_for_more(
 }
 
 /// Moves provisioned concurrency away from workers on which its version may not run any more. An
-/// uneven spread is evened out only into free memory. Otherwise a ready sandbox might end for a new
-/// one that finds no room.
+/// uneven spread is rebalanced only into free memory. Otherwise a ready sandbox might be terminated
+/// for a new one that does not fit.
 fn even_out(
     state: &State,
     observed: &Observed,
@@ -208,17 +209,17 @@ fn status(
             status.failure = status.failure.or_else(|| kept.failure.clone());
         }
     }
-    // A grant is only the order to make sandboxes. AWS counts the sandboxes that completed their
+    // A grant is only the order to create sandboxes. AWS counts the sandboxes that completed their
     // init phase.
     status.allocated = status.available;
     status
 }
 
 impl Term {
-    /// Gives the free part of provisioned pools to workers.
+    /// Grants the unassigned part of provisioned pools to workers.
     pub(super) fn provision(&mut self) {
-        // The shares of a worker's last life wait for that worker, which is about to come back.
-        // Other workers do not get them.
+        // The shares of a worker's previous incarnation wait for that worker, which is about to
+        // come back. Other workers do not get them.
         if self.is_life_beginning() {
             return;
         }

@@ -1,4 +1,5 @@
-//! Tests of the spread and the status of provisioned concurrency, with invented states and reports.
+//! Tests of the spread and the status of provisioned concurrency, with synthetic states and
+//! reports.
 
 use hearth_core::control::VersionChange;
 use hearth_core::ids::{Incarnation, UnixMs};
@@ -28,7 +29,7 @@ fn change(change: VersionChange) -> Command {
     }
 }
 
-/// The place of functions whose provider selects workers with these labels.
+/// The placement of functions whose provider selects workers with these labels.
 fn place(labels: Labels) -> Place {
     Place {
         provider: provider_arn("us-east-1", &pool().account, "p"),
@@ -56,7 +57,7 @@ fn register(id: u64) -> Command {
 /// MB. Its capacity provider selects any worker.
 fn state() -> State {
     let mut commands = history();
-    // These commands make `f`.
+    // These commands create `f`.
     commands.truncate(3);
     if let Command::CreateFunction { config, .. } = &mut commands[1] {
         config.place = Some(Box::new(place(Labels::new())));
@@ -147,7 +148,7 @@ fn ready_sandboxes_move_only_to_free_memory() {
     }
 }
 
-/// The provider changes, and selects the second worker alone.
+/// The provider changes, and selects only the second worker.
 #[test]
 fn provisioned_sandboxes_leave_workers_that_are_not_selected() {
     let (mut state, now) = (state(), MonotonicMs(0));

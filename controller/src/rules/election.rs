@@ -1,10 +1,10 @@
-//! The times after which a controller believes that its leader is lost. All times follow from the
-//! time of a flush of the log. Each controller measures that time when it starts, and continuously
-//! after that. The times are short on quick disks and longer on slow ones, but never longer than a
-//! user waits.
+//! The timeouts after which a controller believes that its leader is lost. All times are derived
+//! from the duration of a log flush. Each controller measures that time when it starts, and
+//! continuously after that. The times are short on fast disks and longer on slow ones, but never
+//! longer than a user waits.
 //!
 //! ```text
-//! last word of the leader          lease over          votes asked for            votes in, first entry durable
+//! last leader heartbeat           lease over          votes asked for            votes in, first entry durable
 //!         |------- lease_ms --------|--- vote_ms ..lease_ms ---|--- ~4 flushes ---|
 //!         |-------------------- leader_timeout_ms at least ----------|
 //! ```
@@ -15,21 +15,20 @@
 //! for votes only after a silence of at least three times that pause.
 //!
 //! The first measurements set the lease and the random waits, since Raft cannot change these while
-//! it runs. Later measurements set the shortest silence before a vote. On a quick machine, votes
-//! are asked for 850 to 1,200 ms after the last heartbeat. On the slowest one, this takes 1,350 to
+//! it runs. Later measurements set the shortest silence before a vote. On a fast machine, votes are
+//! requested 850 to 1,200 ms after the last heartbeat. On the slowest one, this takes 1,350 to
 //! 1,700 ms.
 //!
 //! Shorter times were tried: leases of 400 and 500 ms, and 150 ms for a vote. Where ten processes
-//! waited for each processor, answers took longer than that. Leaders lost their leases and votes
-//! were not counted. Elections of such a cluster went on for 20 s at a time.
+//! waited for each processor, responses took longer than that. Leaders lost their leases and votes
+//! were not counted. Elections of such a cluster continued for 20 s at a time.
 
 use hearth_core::ids::MonotonicMs;
 
 /// The time between two heartbeats of a leader, milliseconds. It is also the leader's deadline for
-/// the answer, so it is not shorter than a slow answer.
+/// the response, so it is not shorter than a slow response.
 pub(crate) const HEARTBEAT_MS: u64 = 100;
-/// The time of a vote besides its two flushes: the way there and back on a busy machine.
-/// Milliseconds.
+/// The time of a vote besides its two flushes: the round trip on a busy machine. Milliseconds.
 const VOTE_WAY_MS: u64 = 100;
 /// The bounds of [`Timing::vote_ms`], milliseconds.
 const VOTE_MIN_MS: u64 = 250;
@@ -37,24 +36,24 @@ const VOTE_MAX_MS: u64 = 500;
 /// The difference between the lease and the time of a vote, milliseconds. Random waits differ by up
 /// to this much, so that one candidate is usually first.
 const SPREAD_MS: u64 = 350;
-/// The silence of a leader that lost its majority, in leases. Its followers may have heard it as
-/// late as the end of its lease. They then wait for the lease, for their random wait, and perhaps
-/// for a second one. An earlier heartbeat would restart all these waits.
+/// The silence of a leader that lost its majority, in leases. Its followers may have heard from it
+/// as late as the end of its lease. They then wait for the lease, for their random wait, and
+/// perhaps for a second one. An earlier heartbeat would restart all these waits.
 const PROBE_LEASES: u64 = 3;
 /// The longest silence that any controller waits for before it asks for votes, milliseconds. The
 /// limit holds even after the worst measurements.
 const TIMEOUT_MAX_MS: u64 = 1_200;
-/// The time for which a measurement counts, milliseconds: at least once this time, at most twice.
+/// How long a measurement counts, milliseconds: between one and two times this value.
 const WINDOW_MS: u64 = 10_000;
 
-/// Times of elections, milliseconds.
+/// Election timeouts, milliseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Timing {
     /// The shortest random wait after the lease, and the longest time of a vote.
     pub(crate) vote_ms: u64,
-    /// The lease. A follower that heard its leader refuses votes for this time. A leader that hears
-    /// no majority for this time accepts no writes. The lease is also the longest random wait after
-    /// it.
+    /// The lease. A follower that heard from its leader denies votes for this time. A leader that
+    /// does not hear from a majority for this time accepts no writes. The lease is also the longest
+    /// random wait after it.
     pub(crate) lease_ms: u64,
     /// The silence of a leader without a majority. A controller with better connections can be
     /// elected in this time. Then the leader tries again.
@@ -89,7 +88,7 @@ pub(crate) struct Measured {
 /// vote request of the new controller would end a term that it does not know yet.
 pub(crate) const START_TIMEOUT_MS: u64 = 1_000;
 
-/// Returns the silence that a follower must have heard before it asks for votes, for any random
+/// Returns the silence that a follower must have observed before it asks for votes, for any random
 /// wait.
 pub(crate) fn leader_timeout_ms(measured: Measured) -> u64 {
     let gaps = measured.gap_ms.saturating_mul(3);
@@ -97,8 +96,8 @@ pub(crate) fn leader_timeout_ms(measured: Measured) -> u64 {
     gaps.saturating_add(flushes).min(TIMEOUT_MAX_MS)
 }
 
-/// Returns the time for which a controller asks for no vote after it has given one, to itself or
-/// another. In this time the elected leader has to learn of the vote, write that down, and announce
+/// Returns the time for which a controller requests no votes after it has cast one, to itself or
+/// another. In this time the elected leader has to learn of the vote, persist that, and announce
 /// it. Each new term in between makes all controllers write again.
 pub(crate) fn after_vote_ms(measured: Measured) -> u64 {
     let flushes = measured.flush_ms.saturating_mul(3);
@@ -170,7 +169,7 @@ mod tests {
             let times = timing(flush);
             assert!(HEARTBEAT_MS < times.vote_ms && times.vote_ms < times.lease_ms);
             assert!(times.probe_ms >= 2 * times.lease_ms);
-            // A leader may lose five answers to heartbeats before it doubts its majority.
+            // A leader may lose five heartbeat responses before it doubts its majority.
             assert!(times.lease_ms >= 6 * HEARTBEAT_MS);
             assert!(times.lease_ms + times.lease_ms <= 1_700);
         }

@@ -1,4 +1,4 @@
-//! The message log's part of a start.
+//! Startup of the message log.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -27,7 +27,7 @@ const SNAPSHOT_EVERY: u64 = 1_000_000;
 /// (`messages/sweep.rs`).
 const KEEP_APPLIED: u64 = u64::MAX;
 
-/// Names [`PATH`] to the gRPC server.
+/// Registers [`PATH`] as the service name with the gRPC server.
 #[derive(Debug)]
 pub(super) struct Name;
 
@@ -37,9 +37,9 @@ impl tonic::server::NamedService for Name {
 
 type Peers = GroupsService<MessageMachine, Name>;
 
-/// This controller's nodes of the groups. Their number is a part of the cluster's name for them: a
-/// log or a controller with another number is refused, as messages would be looked for in the wrong
-/// group.
+/// Starts this controller's nodes of the groups. The number of groups is part of their cluster
+/// name, so a log or a controller with a different number is rejected. Otherwise messages would be
+/// looked up in the wrong group.
 pub(super) async fn start(
     options: &Options,
     dialer: &NetDialer,
@@ -96,7 +96,7 @@ impl Parts {
         (peers, server)
     }
 
-    /// Starts the tasks that keep the log in order.
+    /// Starts the tasks that maintain the log.
     pub(super) fn keep_messages(&self) {
         let (log, stop) = (&self.messages, self.shutdown.token());
         for (number, group) in log.groups.iter().enumerate() {
@@ -127,7 +127,7 @@ impl Controller {
         voters.collect()
     }
 
-    /// Ends with the reason for which the message log cannot go on, if ever.
+    /// Completes with the reason why the message log cannot continue, if that ever happens.
     pub(super) async fn messages_fatal(&self) -> String {
         let groups = self.messages.groups.iter().map(|group| {
             Box::pin(async {
@@ -148,7 +148,7 @@ mod tests {
 
     #[test]
     fn snapshots_are_made_by_bytes_where_messages_have_a_kilobyte() {
-        // As much as may be held (`messages.bytes`), and so the most that lies between two
+        // The most that can be stored (`messages.bytes`), and so the most that lies between two
         // snapshots.
         let most: u64 = 512 << 20;
         let brought = SNAPSHOT_EVERY.saturating_mul(1_000);

@@ -1,4 +1,4 @@
-//! The gRPC services of a controller, put together from its parts. Their handlers are in `api`.
+//! The gRPC services of a controller, assembled from its components. Their handlers are in `api`.
 
 use std::sync::Arc;
 
@@ -28,7 +28,8 @@ use crate::leader;
 use crate::mirror::Copies;
 use crate::options::{BlobStoreKind, Options};
 
-/// Largest message about certificates that is taken, also of callers that have none. A node's request for one has some hundred bytes.
+/// Largest accepted certificate message, also from callers without a certificate. A node's
+/// certificate request has a few hundred bytes.
 const TRUST_MAX_BYTES: usize = 64 * 1024;
 
 impl Parts {

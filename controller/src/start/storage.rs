@@ -1,4 +1,4 @@
-//! The preparation of the storage: encryption, and the rest of a restoration.
+//! Prepares the storage: sets up encryption, and completes a pending restore.
 
 use std::io;
 use std::sync::Arc;

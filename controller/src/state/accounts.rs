@@ -29,13 +29,13 @@ impl Default for AccountLimits {
 
 impl AccountLimits {
     /// Returns the executions that are left for functions without a reservation. `reserved` is the
-    /// number of executions set aside in all.
+    /// number of executions set aside in total.
     pub fn unreserved(&self, reserved: u64) -> u32 {
         let left = u64::from(self.concurrency).saturating_sub(reserved);
         u32::try_from(left).expect("at most the limit, which is a u32")
     }
 
-    /// Checks that an account may go from `before` to `after` executions set aside in all. `what`
+    /// Checks that an account may go from `before` to `after` executions set aside in total. `what`
     /// names the parameter.
     pub(super) fn check_set_aside(&self, what: &str, before: u64, after: u64) -> Result<(), Error> {
         // If an account's limit was lowered below its reservations, the reservations may still

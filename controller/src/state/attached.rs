@@ -1,5 +1,5 @@
 //! Changes of the settings attached to functions. `core` computes the change of one function. This
-//! module makes the checks that need other functions and resources.
+//! module performs the checks that need other functions and resources.
 
 use hearth_core::attached::{AttachedChange, Stamp};
 use hearth_core::error::{Error, ErrorCode, Result};
@@ -38,7 +38,7 @@ impl State {
         Ok(changed(function))
     }
 
-    /// Checks that the functions and resources that the change names exist.
+    /// Checks that the functions and resources that the change references exist.
     fn check_attached(&self, function: &Function, change: &AttachedChange) -> Result<()> {
         match change {
             AttachedChange::SetEventInvoke { members, .. } => {
@@ -63,7 +63,7 @@ impl State {
     }
 }
 
-/// A function travels whole, and what hangs on it too.
+/// A function is always sent as a whole, including its attached settings.
 fn check_size(function: &Function, before: usize) -> Result<()> {
     let has_grown = function.attached.metadata_bytes() > before;
     let bytes = document_bytes(function);

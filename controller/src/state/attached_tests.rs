@@ -1,4 +1,4 @@
-//! Tests of the commands about settings attached to functions: the answers, and the settings that
+//! Tests of the commands about settings attached to functions: the responses, and the settings that
 //! are deleted with a function, a version or an alias.
 
 use hearth_core::ErrorCode;

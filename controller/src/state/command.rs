@@ -3,8 +3,8 @@
 //!
 //! Invariant: a variant and its fields keep their meaning for as long as any log holds them.
 //! Variants, and fields with a serde default, are only ever added, and proposed only when every
-//! member knows them ([`Command::since_level`]): a controller that meets a command that it cannot
-//! read must end. Times, ids and revision ids are fixed by the proposer.
+//! member knows them ([`Command::since_level`]): a controller that encounters a command that it
+//! cannot read must exit. Times, ids and revision ids are assigned by the proposer.
 
 use std::collections::BTreeMap;
 
@@ -55,7 +55,7 @@ pub enum Command {
         /// The time of the proposal.
         at: UnixMs,
     },
-    /// Begins an update of a function's code.
+    /// Starts an update of a function's code.
     UpdateFunctionCode {
         /// The owner.
         account: AccountId,
@@ -64,21 +64,21 @@ pub enum Command {
         code: CodeRef,
         /// The instruction sets, if the request has them.
         architectures: Option<Vec<String>>,
-        /// The expected revision: the update is refused if the function has another one.
+        /// The expected revision: the update is rejected if the function has a different one.
         expected_revision: Option<String>,
         /// The next revision.
         revision_id: String,
         /// The time of the proposal.
         at: UnixMs,
     },
-    /// Begins an update of a function's configuration.
+    /// Starts an update of a function's configuration.
     UpdateFunctionConfiguration {
         /// The owner.
         account: AccountId,
         name: FunctionName,
-        /// The members that the request has.
+        /// The fields that the request sets.
         patch: Box<ConfigPatch>,
-        /// The expected revision: the update is refused if the function has another one.
+        /// The expected revision: the update is rejected if the function has a different one.
         expected_revision: Option<String>,
         /// The next revision.
         revision_id: String,
@@ -91,12 +91,13 @@ pub enum Command {
         account: AccountId,
         name: FunctionName,
     },
-    /// Ends a creation or update. The command is void unless that change is still the newest.
+    /// Completes a creation or update. The command has no effect unless that change is still the
+    /// newest.
     SettleFunction {
         /// The owner.
         account: AccountId,
         name: FunctionName,
-        /// The generation of the change that ends.
+        /// The generation of the change that completes.
         generation: u64,
         outcome: Settled,
         /// The next revision.
@@ -137,49 +138,49 @@ pub enum Command {
         account: AccountId,
         name: FunctionName,
         change: Box<VersionChange>,
-        /// The next revision of the version or alias that is made or changed.
+        /// The next revision of the version or alias that is created or changed.
         revision_id: String,
         /// The next revision of `$LATEST`, if `$LATEST` changes too.
         latest_revision_id: String,
         /// The time of the proposal.
         at: UnixMs,
     },
-    /// Begins a worker's life, or confirms it. The grants of the worker's earlier lives become
-    /// free.
+    /// Starts a worker's incarnation, or confirms it. The grants of the worker's earlier
+    /// incarnations become free.
     RegisterWorker {
         /// The worker's id.
         worker: NodeId,
         registration: Registration,
     },
-    /// Changes the worker health: a worker fell silent, came back, or began to drain.
+    /// Changes the worker health: a worker fell silent, came back, or started to drain.
     SetWorkerHealth {
         /// The worker's id.
         worker: NodeId,
-        /// The worker's life that the change is about.
+        /// The worker's incarnation that the change is about.
         incarnation: Incarnation,
-        /// Whether the leader hears the worker.
+        /// Whether the leader hears from the worker.
         reachable: bool,
-        /// Whether the worker finishes its work and takes no more.
+        /// Whether the worker finishes its work and accepts no more.
         draining: bool,
     },
-    /// Forgets a worker that is dead, as the operator says.
+    /// Removes a worker that the operator declared dead.
     ForgetWorker {
         /// The worker's id.
         worker: NodeId,
     },
-    /// Begins a leader's work. From here on, changes of grants by earlier leaders are void. Without
-    /// this command, a deposed leader could hand a reclaim on to its successor. That reclaim could
-    /// take the share of a worker that the successor has heard meanwhile.
+    /// Starts a leader's term. From here on, changes of grants by earlier leaders are void. Without
+    /// this command, a deposed leader could forward a reclaim to its successor. That reclaim could
+    /// take the share of a worker that the successor has heard from meanwhile.
     BeginTerm {
         /// The leader's Raft term.
         term: u64,
     },
-    /// Makes all changes of grants of one tick.
+    /// Applies all grant changes of one tick.
     ChangeGrants {
         /// The proposing leader's term. The changes are void unless it is the newest term that has
-        /// begun.
+        /// started.
         term: u64,
-        /// The changes, each with its own answer.
+        /// The changes, each with its own result.
         changes: Vec<GrantChange>,
     },
     /// Creates a token with which one node may join.
@@ -195,7 +196,7 @@ pub enum Command {
         /// The time of the proposal.
         at: UnixMs,
     },
-    /// Lets a node join with a token. The command is refused if the token is for another node, was
+    /// Lets a node join with a token. The command is rejected if the token is for another node, was
     /// used, or has expired.
     UseJoinToken {
         /// The SHA-256 of the token's secret, in hex.
@@ -209,14 +210,14 @@ pub enum Command {
         /// The time of the proposal.
         at: UnixMs,
     },
-    /// Carries out a client's command once, however often the command is proposed.
+    /// Executes a client's command once, however often the command is proposed.
     Once {
         /// The token that the client chose, different for each of its operations.
         token: String,
         command: Box<Command>,
     },
-    /// Records the operator's request that a node drains, or takes work again. A node that drains
-    /// finishes its work and takes no more.
+    /// Records the operator's request that a node drains, or accepts work again. A node that drains
+    /// finishes its work and accepts no more.
     SetDrain {
         /// The node's role.
         role: Role,
@@ -238,15 +239,15 @@ pub enum Command {
     },
     /// Changes documents of an account, if all checks hold.
     Transact { transaction: Transaction },
-    /// Carries out a command about a function, if the checks of a transaction hold. Its writes are
-    /// made if the command is accepted.
+    /// Executes a command about a function, if the checks of a transaction hold. Its writes are
+    /// applied if the command is accepted.
     WithDocuments {
         /// The command.
         first: Box<Self>,
         /// Checks and writes.
         transaction: Transaction,
     },
-    /// Tells the functions that name a capacity provider which workers it selects now.
+    /// Tells the functions that reference a capacity provider which workers it selects now.
     PlaceFunctions {
         /// The owner.
         account: AccountId,
@@ -268,7 +269,7 @@ pub enum Command {
 
 impl Command {
     /// The first level of releases that can read the command. A new variant, or a new field that
-    /// must not be overlooked, is of a new level: [`LEVEL`] is raised by one.
+    /// must not be overlooked, needs a new level: [`LEVEL`] is raised by one.
     pub fn since_level(&self) -> u32 {
         match self {
             Self::Once { command: first, .. }
@@ -300,7 +301,7 @@ pub enum Settled {
 /// The data that a worker sends when it registers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Registration {
-    /// The worker's life.
+    /// The worker's incarnation.
     pub incarnation: Incarnation,
     /// The address at which gateways reach the worker.
     pub addr: String,

@@ -1,5 +1,5 @@
-//! The dependents of a document: versions of functions that name its ARN, such as that of a
-//! capacity provider. Subnets and security groups are named by their ids.
+//! The dependents of a document: versions of functions that reference its ARN, such as that of a
+//! capacity provider. Subnets and security groups are referenced by their ids.
 
 use hearth_core::function::{Function, FunctionConfig, State as FunctionState};
 use hearth_core::ids::{AccountId, Version};
@@ -9,14 +9,14 @@ use hearth_core::provider::Place;
 use super::State;
 use super::reply::Effect;
 
-/// Most versions in one answer, whatever is asked for.
+/// Maximum versions per response, regardless of the requested limit.
 const PAGE_MAX: usize = 1_000;
 
 /// A version of a function, and its state.
 pub(super) type Dependent<'s> = (&'s FunctionName, Version, &'s FunctionState);
 
 impl State {
-    /// Versions of functions that name an ARN, by function, `$LATEST` first.
+    /// Versions of functions that reference an ARN, by function, `$LATEST` first.
     pub(super) fn dependents<'s>(
         &'s self,
         account: &AccountId,
@@ -32,7 +32,7 @@ impl State {
         })
     }
 
-    /// Dependents after one of them, at most `limit`; and whether there are more.
+    /// Returns at most `limit` dependents after the given one, and whether there are more.
     pub fn list_dependents(
         &self,
         account: &AccountId,
@@ -49,7 +49,7 @@ impl State {
         (found.map(owned).collect(), rest.next().is_some())
     }
 
-    /// Tells the functions that name a capacity provider which workers it selects now.
+    /// Tells the functions that reference a capacity provider which workers it selects now.
     pub(super) fn place_functions(
         &mut self,
         index: u64,

@@ -1,4 +1,4 @@
-//! Functions that name a capacity provider: where they run, and how they are scaled.
+//! Functions that reference a capacity provider: where they run, and how they are scaled.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +17,7 @@ use super::reply::{Effect, Reply};
 use super::tests::{account, configured, create, error, function, name, settle, update_code};
 use super::versions_tests::{self, alias_to, put, update_alias};
 
-/// The place of a provider that selects workers by one label.
+/// The placement of a provider that selects workers by one label.
 fn place(provider: &str, zone: &str) -> Place {
     Place {
         provider: arn(provider),
@@ -38,7 +38,7 @@ fn kept(arn: &str) -> BTreeMap<String, String> {
     BTreeMap::from([("CapacityProviderConfig".to_owned(), config.to_string())])
 }
 
-/// Makes a function on the workers of a provider, whose zone has the provider's name.
+/// Creates a function on the workers of a provider, whose zone has the provider's name.
 pub(super) fn create_on(text: &str, provider: &str) -> Command {
     let mut command = create(text);
     if let Command::CreateFunction { config, .. } = &mut command {

@@ -17,7 +17,7 @@ impl State {
         Ok((Reply::Transacted(Ok(index)), effects))
     }
 
-    /// Carries out a command if the checks of a transaction hold, and makes the writes if the
+    /// Executes a command if the checks of a transaction hold, and applies the writes if the
     /// command is accepted.
     pub(super) fn apply_with_documents(
         &mut self,

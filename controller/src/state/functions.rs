@@ -1,5 +1,5 @@
 //! The functions and their states: `Pending -> Active | Failed`, and for updates `InProgress ->
-//! Successful | Failed`. The pools that follow from reservations are in `grants`.
+//! Successful | Failed`. The pools that are derived from reservations are in `grants`.
 
 use std::collections::BTreeMap;
 
@@ -149,8 +149,7 @@ impl Functions {
         Ok(function)
     }
 
-    /// Begins an update that was checked. The version before the update serves until the update has
-    /// settled.
+    /// Starts an update that was checked. The previous version serves until the update has settled.
     pub(super) fn begin_update(
         &mut self,
         account: &AccountId,
@@ -168,7 +167,8 @@ impl Functions {
         Some(function)
     }
 
-    /// Ends a creation or update. Returns `None` if no change of that generation is under way.
+    /// Completes a creation or update. Returns `None` if no change of that generation is in
+    /// progress.
     pub(super) fn settle(
         &mut self,
         account: &AccountId,
@@ -288,15 +288,15 @@ impl Functions {
             .flat_map(BTreeMap::values)
     }
 
-    /// Returns functions with a creation or update under way. For each account, these are the first
-    /// `limit` functions of images, and the first `limit` functions of archives.
+    /// Returns functions with a creation or update in progress. For each account, these are the
+    /// first `limit` image functions, and the first `limit` archive functions.
     pub fn unsettled(&self, limit: usize) -> impl Iterator<Item = &Function> {
         self.unsettled
             .first(limit)
             .filter_map(|(account, name)| self.function(account, name))
     }
 
-    /// Returns a function, if a creation or update of it is under way.
+    /// Returns a function, if a creation or update of it is in progress.
     pub fn unsettled_of(&self, account: &AccountId, name: &FunctionName) -> Option<&Function> {
         self.function(account, name).filter(|f| f.is_unsettled())
     }
@@ -363,8 +363,8 @@ impl Change<'_> {
     }
 }
 
-/// Refuses an image for a function of archives, and an archive for a function of images. Gateways
-/// check this too, but the function may have been created anew since.
+/// Rejects an image for an archive function, and an archive for an image function. Gateways check
+/// this too, but the function may have been recreated since.
 pub(super) fn check_kind(function: &Function, code: &CodeRef) -> Result<()> {
     let refused = match (function.latest.config.package_type, &code.image) {
         (PackageType::Zip, None) | (PackageType::Image, Some(_)) => return Ok(()),
@@ -374,7 +374,7 @@ pub(super) fn check_kind(function: &Function, code: &CodeRef) -> Result<()> {
     Err(Error::new(ErrorCode::InvalidParameterValue, refused))
 }
 
-/// Refuses settings that the function cannot have. An image brings its own runtime, and everything
+/// Rejects settings that the function cannot have. An image brings its own runtime, and everything
 /// that layers would bring.
 pub(super) fn check_patch(function: &Function, patch: &ConfigPatch) -> Result<()> {
     let has_layers = patch

@@ -1,5 +1,5 @@
-//! The pools that follow from accounts and reservations, and the longest invocation that each pool
-//! may hold. The arithmetic of grants is in `hearth_core::permits`.
+//! The pools that are derived from accounts and reservations, and the longest invocation that each
+//! pool may hold. The arithmetic of grants is in `hearth_core::permits`.
 
 use std::collections::BTreeMap;
 
@@ -14,8 +14,8 @@ use serde::{Deserialize, Serialize};
 pub struct Grants {
     pub(super) table: GrantTable,
     /// The longest timeout, in seconds, that any function had while it drew from the pool. A silent
-    /// worker's share is taken only when an invocation of that length must have ended. A lowered
-    /// timeout does not lower this value, because longer invocations may still run.
+    /// worker's share is reclaimed only when an invocation of that length must have completed. A
+    /// lowered timeout does not lower this value, because longer invocations may still run.
     unreserved_timeouts_s: BTreeMap<AccountId, u32>,
     reserved_timeouts_s: BTreeMap<AccountId, BTreeMap<FunctionName, u32>>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]

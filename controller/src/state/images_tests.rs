@@ -1,5 +1,5 @@
-//! Tests of functions of container images: the updates that they accept, and that their code is not
-//! in the blob store.
+//! Tests of container image functions: the updates that they accept, and that their code is not in
+//! the blob store.
 
 use hearth_core::function::{CodeRef, ConfigPatch, NamedLayers, PackageType, StateReason};
 use hearth_core::ids::Digest;

@@ -65,9 +65,9 @@ pub struct State {
     /// The pools and their grants.
     pub grants: Grants,
     pub nodes: Nodes,
-    /// The newest term in which a leader has begun its work.
+    /// The newest term in which a leader has started its work.
     pub leader_term: u64,
-    /// The outcomes of the newest commands that are carried out once.
+    /// The outcomes of the newest deduplicated commands.
     #[serde(default, skip_serializing_if = "Once::is_empty")]
     pub once: Once,
     /// The tokens with which nodes join.
@@ -93,7 +93,7 @@ fn is_zero(level: &u32) -> bool {
     *level == 0
 }
 
-/// The answer and the effects of one command.
+/// The reply and the effects of one command.
 type Outcome = (Reply, Vec<Effect>);
 
 fn done() -> Outcome {
@@ -110,8 +110,8 @@ fn changed(function: Function) -> Outcome {
 }
 
 impl State {
-    /// Applies the command at log index `index`. A command that cannot be carried out is answered
-    /// too.
+    /// Applies the command at log index `index`. A command that cannot be executed also gets a
+    /// reply.
     pub fn apply(&mut self, index: u64, command: &Command) -> (Reply, Vec<Effect>) {
         let outcome = self.try_apply(index, command).unwrap_or_else(refused);
         self.grants.forget_removed();
@@ -273,7 +273,7 @@ impl State {
         Ok(function.map_or_else(done, changed))
     }
 
-    /// Checks that `code` may replace the function's code. A dry run makes exactly this check.
+    /// Checks that `code` may replace the function's code. A dry run performs exactly this check.
     pub fn check_code_update(
         &self,
         account: &AccountId,

@@ -15,9 +15,10 @@ use super::{Outcome, State, done};
 pub struct Worker {
     /// The data that the worker sent when it registered.
     pub registration: Registration,
-    /// Whether the leader heard the worker lately. If not, gateways send nothing to the worker.
+    /// Whether the leader heard from the worker recently. If not, gateways send nothing to the
+    /// worker.
     pub reachable: bool,
-    /// Whether the worker finishes its work and takes no more.
+    /// Whether the worker finishes its work and accepts no more.
     pub draining: bool,
 }
 
@@ -30,7 +31,7 @@ pub struct Nodes {
     drains: BTreeSet<(Role, NodeId)>,
 }
 
-/// The most nodes in `drains`: far more nodes than a cluster has.
+/// The maximum number of nodes in `drains`: far more nodes than a cluster has.
 const DRAINS_MAX: usize = 16_384;
 
 impl Nodes {
@@ -107,8 +108,8 @@ impl State {
     }
 
     /// Removes the nodes of a cluster that no longer exists. Its workers are forgotten, which frees
-    /// their grants, and they cannot come back in the same life. Functions and limits stay. This is
-    /// for a restored backup, and is never applied from the log.
+    /// their grants, and they cannot come back in the same incarnation. Functions and limits stay.
+    /// This is for a restored backup, and is never applied from the log.
     pub fn detach(&mut self, index: u64, term: u64) {
         let known = self.grants.table.workers().map(|(worker, _)| worker);
         let workers = known.chain(self.nodes.workers().map(|(worker, _)| worker));

@@ -1,6 +1,6 @@
-//! Commands that are carried out once, however often they are proposed. The outcomes of the newest
-//! commands are kept by the token that the client chose. A client that did not receive the answer
-//! proposes the command again with the same token.
+//! Deduplication: commands that are executed once, however often they are proposed. The outcomes of
+//! the newest commands are stored under the token that the client chose. A client that did not
+//! receive the reply proposes the command again with the same token.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -15,15 +15,16 @@ use serde::{Deserialize, Serialize};
 use super::State;
 use super::reply::Reply;
 
-/// The most outcomes that are kept, of all accounts together. A gateway repeats a command for ten
+/// The maximum number of stored outcomes, across all accounts. A gateway retries a command for ten
 /// seconds, and a cluster commits up to a thousand commands a second.
 const KEPT_MAX: usize = 16_384;
-/// Characters kept of why a command was refused. Some texts quote what was sent, which may be long.
+/// Maximum stored length of a rejection message, in characters. Some messages quote the request,
+/// which may be long.
 const REFUSAL_MAX: usize = 512;
-/// The longest token that is kept. A UUID has 36 characters.
+/// The longest token that is stored. A UUID has 36 characters.
 pub(crate) const TOKEN_MAX: usize = 64;
 
-/// The part of an answer that is kept. A function is not kept, as it is in the state already.
+/// The part of a reply that is stored. A function is not stored, as it is in the state already.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 enum Outcome {
     /// A function, with the number of its last version then. Another client may have published a
@@ -67,14 +68,14 @@ impl From<Once> for Vec<Kept> {
 }
 
 impl Once {
-    /// Whether no outcome is kept.
+    /// Whether no outcome is stored.
     pub fn is_empty(&self) -> bool {
         self.order.is_empty()
     }
 
-    /// Returns the answer to a command that was carried out before. A function is returned as it is
+    /// Returns the reply to a command that was executed before. A function is returned as it is
     /// now, with the number that its last version had then. If the function was deleted since, the
-    /// answer is `Done`.
+    /// reply is `Done`.
     pub(super) fn reply(&self, token: &str, state: &State) -> Option<Reply> {
         Some(match &**self.outcomes.get(token)? {
             Outcome::Function(account, name, last_version) => state
@@ -92,7 +93,7 @@ impl Once {
         })
     }
 
-    /// Keeps an answer. Answers that no client gets are not kept.
+    /// Stores a reply. Replies that no client receives are not stored.
     pub(super) fn keep(&mut self, token: &str, reply: &Reply) {
         let outcome = match reply {
             Reply::Function(f) => {
@@ -154,8 +155,8 @@ mod tests {
         assert_eq!(state.apply(5, &once("b", create("f"))).0, refused);
     }
 
-    /// Plain repetition cannot solve this case: the second update would meet the first update,
-    /// still in progress.
+    /// A plain retry cannot solve this case: the second update would conflict with the first
+    /// update, still in progress.
     #[test]
     fn an_update_in_progress_is_no_conflict_for_its_own_repetition() {
         let mut state = State::default();

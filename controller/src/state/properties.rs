@@ -17,7 +17,7 @@ use super::tests::{
 };
 use super::versions_tests::{alias_to, change, published};
 
-/// The one of the three functions that has a capacity provider. In the state that histories begin
+/// The one of the three functions that has a capacity provider. In the state that histories start
 /// with, this function can be scaled.
 const SCALABLE: &str = "c";
 /// The log index of a history's first command.

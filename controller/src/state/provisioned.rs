@@ -1,5 +1,6 @@
-//! Provisioned concurrency: the checks of a request, and the pools that follow from it. The leader
-//! decides which workers keep the sandboxes. Its decision follows from the grants of these pools.
+//! Provisioned concurrency: the checks of a request, and the pools that are derived from it. The
+//! leader decides which workers keep the sandboxes. Its decision follows from the grants of these
+//! pools.
 
 use std::collections::BTreeMap;
 
@@ -37,8 +38,8 @@ pub(super) fn check_reserved(reserved: Option<u32>, provisioned: u64) -> Result<
 }
 
 impl State {
-    /// Checks that an alias may point to this version. An alias with provisioned concurrency takes
-    /// it along.
+    /// Checks that an alias may point to this version. An alias's provisioned concurrency moves
+    /// with it.
     pub(super) fn check_move(function: &Function, alias: &str, version: Version) -> Result<()> {
         let own = Qualifier::Alias(alias.to_owned());
         let Some(taken) = function.provisioned.get(&own) else {
@@ -101,8 +102,8 @@ impl State {
         Ok(true)
     }
 
-    /// Sets the least and the most sandboxes that a version keeps. The smaller number is the
-    /// version's provisioned concurrency from now on.
+    /// Sets the minimum and maximum number of sandboxes that a version keeps. The smaller number is
+    /// the version's provisioned concurrency from now on.
     pub(super) fn scale(
         &self,
         function: &mut Function,
@@ -167,8 +168,7 @@ impl State {
             .check_set_aside("ConcurrentExecutions", before, after)
     }
 
-    /// Sets the function's own pools, as they follow from its reservation and its provisioned
-    /// concurrency.
+    /// Sets the function's own pools, derived from its reservation and its provisioned concurrency.
     pub(super) fn set_pools(&mut self, index: u64, account: &AccountId, name: &FunctionName) {
         let sequence = GrantSequence(index);
         let function = self.functions.function(account, name);
@@ -189,7 +189,7 @@ impl State {
     }
 }
 
-/// Refuses provisioned concurrency that the version's scaling configuration does not allow.
+/// Rejects provisioned concurrency that the version's scaling configuration does not allow.
 pub(super) fn check_scaling(function: &Function, version: u64, requested: u32) -> Result<()> {
     let scaling = function.versions.get(&version).and_then(|v| v.scaling);
     let scaling = scaling.unwrap_or_default();
@@ -201,7 +201,7 @@ pub(super) fn check_scaling(function: &Function, version: u64, requested: u32) -
     Ok(())
 }
 
-/// Checks that the version can take provisioned concurrency. A version has at most one
+/// Checks that the version can have provisioned concurrency. A version has at most one
 /// configuration of it: its own or an alias's.
 fn check_place(function: &Function, qualifier: &Qualifier, version: u64) -> Result<()> {
     if let FunctionState::Pending | FunctionState::Failed(_) = function.versions[&version].state {

@@ -59,7 +59,7 @@ fn is_published(function: &Function) -> bool {
     last.is_some_and(|last| last.source == function.latest.generation)
 }
 
-/// Bytes of metadata in a function's document, about.
+/// Approximate bytes of metadata in a function's document.
 pub(super) fn document_bytes(function: &Function) -> usize {
     function.published_bytes() + function.latest.metadata_bytes() + function.copied_bytes()
 }
@@ -136,7 +136,7 @@ impl State {
             latest_revision_id,
             at: *at,
         };
-        // All checks that may refuse the command come before the first change.
+        // All checks that may reject the command come before the first change.
         let mut function = self.functions.find(&self.region, account, name)?.clone();
         if !self.change_function(&mut function, change, &stamp)? {
             return Ok((Reply::Function(Box::new(function)), Vec::new()));
@@ -149,7 +149,7 @@ impl State {
         Ok(changed(function))
     }
 
-    /// Carries out the change on a copy of the function. Returns whether anything changed.
+    /// Applies the change to a copy of the function. Returns whether anything changed.
     fn change_function(
         &self,
         function: &mut Function,

@@ -1,4 +1,4 @@
-//! The answers of `apply` to the proposer, and the effects that `apply` reports to its own node.
+//! The replies of `apply` to the proposer, and the effects that `apply` reports to its own node.
 //! Followers use the effects too, because every controller serves the catalog.
 
 use hearth_core::Error;
@@ -9,21 +9,20 @@ use hearth_core::permits::{GrantError, GrantOutcome};
 use hearth_core::store::{Conflict, Key};
 use serde::{Deserialize, Serialize};
 
-/// The answer to a command. The answer travels as JSON from the leader to the controller that
-/// asked.
+/// The reply to a command. The reply travels as JSON from the leader to the controller that asked.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Reply {
     /// The function after the command.
     Function(Box<Function>),
     /// The revision of all documents that the transaction wrote, or the check that did not hold.
     Transacted(Result<u64, Conflict>),
-    /// The answers to the changes, in their order.
+    /// The results of the changes, in their order.
     Grants(Vec<Result<GrantOutcome, GrantError>>),
-    /// The command was carried out, or it was void. There is nothing else to say.
+    /// The command was executed, or it had no effect. There is no result.
     Done,
-    /// The command was refused and changed nothing.
+    /// The command was rejected and changed nothing.
     Refused(Error),
-    /// The sender is out of date: an older life of a worker, or the leader of an older term.
+    /// The sender is out of date: an older incarnation of a worker, or the leader of an older term.
     Superseded,
     /// This controller is older than the proposer and does not know the command.
     Unreadable,
@@ -32,12 +31,12 @@ pub enum Reply {
 /// A part of the catalog that a command changed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// A function was made, changed or deleted.
+    /// A function was created, changed or deleted.
     Function(AccountId, FunctionName),
-    /// A document was made, changed or deleted.
+    /// A document was created, changed or deleted.
     Document(AccountId, Key),
     /// A worker appeared, changed or disappeared.
     Worker(NodeId),
-    /// The operator wants a gateway or a controller to drain, or to drain no more.
+    /// The operator wants a gateway or a controller to drain, or to stop draining.
     Drain,
 }

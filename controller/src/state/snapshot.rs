@@ -1,5 +1,5 @@
-//! The state as it is kept between logs, with the version of its format. A golden file holds each
-//! version that was ever written, because each version must be readable for ever.
+//! The snapshot form of the state, with the version of its format. A golden file holds each version
+//! that was ever written, because each version must be readable for ever.
 
 use serde::{Deserialize, Serialize};
 

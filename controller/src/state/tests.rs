@@ -1,4 +1,4 @@
-//! Tests of the answer to each command, as tables. The properties of all histories are in
+//! Tests of the reply to each command, as tables. The properties of all histories are in
 //! `properties`.
 
 use std::collections::BTreeMap;
@@ -265,7 +265,7 @@ fn a_creation_that_failed_can_be_mended_by_an_update() {
     assert_eq!(mended.state, FunctionState::Active);
 }
 
-/// Asserts that the command is refused with this error and changes nothing.
+/// Asserts that the command is rejected with this error and changes nothing.
 fn assert_refused(mut state: State, command: &Command, code: ErrorCode, text: &str) {
     let before = state.clone();
     let (reply, effects) = state.apply(100, command);
@@ -375,7 +375,7 @@ fn pages_are_ordered_by_name_and_say_whether_there_is_more() {
     assert_eq!(page(Some("d"), 2), (String::new(), false));
 }
 
-/// A function may take megabytes. Only the functions that the answer has room for are copied.
+/// A function may take megabytes. Only the functions that the response has room for are copied.
 #[test]
 fn a_page_ends_before_what_does_not_fit_but_has_at_least_one() {
     let mut state = configured();

@@ -10,12 +10,12 @@ use serde::{Deserialize, Serialize};
 use super::command::Command;
 use super::{Outcome, State, done};
 
-/// The most tokens at a time. Used and expired tokens count until they are removed.
+/// The maximum number of tokens at a time. Used and expired tokens count until they are removed.
 const TOKENS_MAX: usize = 1_000;
-/// The time for which used and expired tokens are remembered after their expiry, for a better
-/// answer than "unknown".
+/// The time for which used and expired tokens are remembered after their expiry, for a better error
+/// than "unknown".
 const REMEMBERED_MS: u64 = 24 * 3_600_000;
-/// The most names of nodes that are remembered as taken.
+/// The maximum number of node names that are remembered as taken.
 const JOINED_MAX: usize = 100_000;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -48,7 +48,7 @@ pub struct Joining<'a> {
     pub node: u64,
     /// The hash of the node's certificate request.
     pub request: &'a str,
-    /// The time of the request, as the proposer fixed it.
+    /// The time of the request, as the proposer set it.
     pub at: UnixMs,
 }
 
@@ -122,8 +122,8 @@ impl JoinTokens {
         Ok(())
     }
 
-    /// Lets one node join. The same request may come again, because its first answer may have been
-    /// lost. The node is then let in again: the request brings the same key and nothing new.
+    /// Lets one node join. The same request may come again, because its first response may have
+    /// been lost. The node is then admitted again: the request brings the same key and nothing new.
     pub(super) fn admit(&mut self, joining: &Joining<'_>, is_known: bool) -> Result<()> {
         let Joining {
             hash,
@@ -258,7 +258,7 @@ mod tests {
         tokens
             .admit(&joining("h", "worker", 7, "r", 1), false)
             .unwrap();
-        // The same request comes again, because its answer may have been lost.
+        // The same request comes again, because its response may have been lost.
         tokens
             .admit(&joining("h", "worker", 7, "r", 2), false)
             .unwrap();

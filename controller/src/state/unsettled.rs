@@ -7,10 +7,10 @@ use hearth_core::function::{Function, PackageType};
 use hearth_core::ids::AccountId;
 use hearth_core::name::FunctionName;
 
-/// An account, and whether the group has its functions of images (`true`) or of archives.
+/// An account, and whether the group holds its image functions (`true`) or its archive functions.
 type Group = (AccountId, bool);
 
-/// The functions with a creation or update under way. No group is empty, so that equal states are
+/// The functions with a creation or update in progress. No group is empty, so that equal states are
 /// equal.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Unsettled(BTreeMap<Group, BTreeSet<FunctionName>>);

@@ -1,4 +1,4 @@
-//! Tests of the answers to changes of versions, aliases and provisioned concurrency, as tables.
+//! Tests of the replies to changes of versions, aliases and provisioned concurrency, as tables.
 
 use std::collections::BTreeMap;
 

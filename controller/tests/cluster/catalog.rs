@@ -24,7 +24,7 @@ use crate::scripted_worker::ScriptedWorker;
 /// The kind of documents that readers mirror here.
 const WATCHED: &str = "test/watched";
 
-/// A reader's copy.
+/// A reader's copy of the catalog.
 #[derive(Default)]
 pub(crate) struct Copy {
     pub(crate) functions: BTreeMap<String, Function>,

@@ -45,7 +45,7 @@ async fn acknowledged_writes_and_sessions_survive_a_leaders_death() {
     for name in &names {
         active(&cluster, follower, name).await;
     }
-    // The new leader keeps the present grants, and grants no more than the limit.
+    // The new leader keeps the current grants, and grants no more than the limit.
     until("every permit", async || {
         let answer = need(&cluster, follower, "f0", 3, &[]).await;
         let has_all = answer.outcome() == Outcome::Granted && worker.ceiling(&pool) == 3;
@@ -75,7 +75,7 @@ async fn a_stopped_leader_hands_over_and_returns_with_its_data() {
 }
 
 /// The leader still believes that it leads. Gateways ask the next controller when one is
-/// unavailable, and stay with one that answers.
+/// unavailable, and stay with one that responds.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_without_a_majority_soon_says_nothing_of_capacity() {
     let mut cluster = Cluster::start(3).await;
@@ -125,7 +125,7 @@ async fn status_names_every_node_and_who_is_there() {
     let leader = cluster.leader().await;
     let followers: Vec<u64> = (1..=3).filter(|id| *id != leader).collect();
     cluster.kill(followers[0]);
-    // On a busy host a live controller may answer late, and another one may lead.
+    // On a busy host a live controller may respond late, and another one may lead.
     until("the status of those who are there", async || {
         let reply = cluster
             .ask(followers[1], &ControlRequest::ClusterStatus)

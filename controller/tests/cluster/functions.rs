@@ -61,7 +61,7 @@ async fn code_that_was_not_put_is_refused() {
         refused.message.contains(&code(9).digest.to_string()),
         "{refused:?}"
     );
-    // Two of three controllers lack the code. The third, which is away, cannot make a majority.
+    // Two of three controllers lack the code. The third, which is offline, cannot form a majority.
     let leader = cluster.leader().await;
     let (killed, asked) = if leader == 3 { (2, 1) } else { (3, leader) };
     cluster.kill(killed);

@@ -55,7 +55,7 @@ impl Net for Names {
     }
 }
 
-/// The clock of a machine that is wrong by so many milliseconds.
+/// A machine clock that is skewed by this many milliseconds.
 #[derive(Debug)]
 struct Off(i64);
 
@@ -113,7 +113,7 @@ pub(crate) struct Cluster {
     pub(crate) nodes: BTreeMap<u64, Node>,
     dirs: BTreeMap<u64, tempfile::TempDir>,
     first: Vec<u64>,
-    /// The clocks that are wrong, by controller.
+    /// The clocks that are skewed, by controller.
     clocks: BTreeMap<u64, SharedClock>,
     edit: fn(&mut Options),
 }
@@ -201,7 +201,7 @@ impl Cluster {
         std::fs::remove_dir_all(self.dirs[&id].path().join("data/messages")).unwrap();
     }
 
-    /// Stops a controller and starts it with a wrong wall clock.
+    /// Stops a controller and starts it with a skewed wall clock.
     pub(crate) async fn restart_off(&mut self, id: u64, by_ms: i64) {
         self.stop(id).await;
         self.clocks.insert(id, Arc::new(Off(by_ms)));
@@ -223,13 +223,13 @@ impl Cluster {
         Arc::new(self.names.clone())
     }
 
-    /// Ends a controller as `kill -9` does, without a hand-over.
+    /// Kills a controller as `kill -9` does, without a leadership transfer.
     pub(crate) fn kill(&mut self, id: u64) {
         self.names.0.lock().unwrap().remove(&name(id));
         self.nodes.remove(&id);
     }
 
-    /// Stops a controller in order.
+    /// Stops a controller gracefully.
     pub(crate) async fn stop(&mut self, id: u64) {
         let mut node = self.nodes.remove(&id).unwrap();
         let runtime = node.runtime.take().unwrap();
@@ -279,8 +279,8 @@ impl Cluster {
         ClusterAdminClient::new(self.channel(id))
     }
 
-    /// Adds a controller as `hearth controllers add` does, which asks again while the controller
-    /// lacks something. Returns the members.
+    /// Adds a controller as `hearth controllers add` does, which retries while the controller lacks
+    /// something. Returns the members.
     pub(crate) async fn add(&self, via: u64, id: u64) -> Vec<pb::Member> {
         until("a new voter", async || {
             let add = pb::AddControllerRequest { id, addr: name(id) };
@@ -290,14 +290,14 @@ impl Cluster {
         .await
     }
 
-    /// Returns the path at which a controller keeps the blob of [`code`].
+    /// Returns the path at which a controller stores the blob of [`code`].
     pub(crate) fn copy(&self, id: u64, byte: u8) -> PathBuf {
         let digest = BlobDigest::of(&content(byte)).to_hex();
         let blobs = self.dirs[&id].path().join("data/blobs");
         blobs.join(&digest[..2]).join(&digest[2..])
     }
 
-    /// Puts the blob of [`code`], as gateways do before a function names it.
+    /// Puts the blob of [`code`], as gateways do before a function references it.
     async fn put_code(&self, id: u64, byte: u8) {
         let start = Part::Start(pb::BlobStart {
             sha256: code(byte).digest.0.to_vec().into(),
@@ -309,8 +309,8 @@ impl Cluster {
         client.put(tokio_stream::iter(parts)).await.unwrap();
     }
 
-    /// Runs one operation through controller `id`. Like a gateway, it asks again if surely nothing
-    /// happened: on a busy host there may be no leader for a while.
+    /// Runs one operation through controller `id`. Like a gateway, it retries if it is certain that
+    /// nothing happened: on a busy host there may be no leader for a while.
     pub(crate) async fn ask(&self, id: u64, request: &ControlRequest) -> Result<ControlReply> {
         until("an operation that is done", async || {
             let call = convert::encode_request(request);

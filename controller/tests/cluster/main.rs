@@ -1,5 +1,5 @@
 //! Tests of controllers in one process over loopback. The tests call their gRPC services, and have
-//! scripted workers. Each controller has a runtime of its own, so the end of the runtime ends all
+//! scripted workers. Each controller has a runtime of its own, so dropping the runtime stops all
 //! its tasks at once.
 
 #![expect(

@@ -66,7 +66,7 @@ async fn readiness(cluster: &Cluster, id: u64, expected: &str) -> String {
     .await
 }
 
-/// The command that added the learner has ended, and so has the leader of that time. Neither can
+/// The command that added the learner has exited, and so has the leader of that time. Neither can
 /// finish the addition.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_learner_is_not_ready_and_the_next_leader_lets_it_vote() {
@@ -90,7 +90,7 @@ async fn a_learner_is_not_ready_and_the_next_leader_lets_it_vote() {
         members.iter().any(|m| m.id == 4 && !m.voter).then_some(())
     });
     tokio::select! {
-        // The request ends with the command that made it.
+        // The request ends with the command that sent it.
         members = cluster.add(leader, 4) => panic!("{members:?}"),
         () = is_learner => {}
     }
@@ -108,14 +108,14 @@ async fn a_learner_is_not_ready_and_the_next_leader_lets_it_vote() {
     assert!(members.iter().any(|m| m.id == 4 && m.voter), "{members:?}");
 }
 
-/// Otherwise the command would ask again, and so bring back the controller that an operator has
-/// just removed.
+/// Otherwise the command would retry, and so bring back the controller that an operator has just
+/// removed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_addition_ends_with_the_removal_of_its_controller() {
     let mut cluster = Cluster::start(1).await;
     cluster.function(1, &create("f")).await;
     cluster.start_node(2, false).await;
-    // The controller cannot keep the code, as on a full disk, and so does not vote.
+    // The controller cannot store the code, as on a full disk, and so does not vote.
     fs::write(cluster.copy(2, 1).parent().unwrap(), "").unwrap();
     let (mut client, addr) = (cluster.admin(1), name(2));
     let adding = client.add_controller(pb::AddControllerRequest { id: 2, addr });

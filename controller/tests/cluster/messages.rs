@@ -31,7 +31,7 @@ fn message(id: &str, name: &str, payload: &str) -> pb::AppendMessageRequest {
     }
 }
 
-/// Sends until a leader has taken the message.
+/// Sends until a leader has accepted the message.
 pub(crate) async fn append(cluster: &Cluster, at: u64, id: &str, payload: &str) {
     append_to(cluster, at, message(id, "f", payload)).await;
 }
@@ -78,8 +78,8 @@ async fn lease_by(
     Ok(leased)
 }
 
-/// Returns the answer to a request. Each group has elections of its own, so one answer does not
-/// show that the next request finds a leader. Like a gateway, this asks again until there is one.
+/// Returns the response to a request. Each group has elections of its own, so one response does not
+/// show that the next request finds a leader. Like a gateway, this retries until there is one.
 async fn answer<T>(request: impl AsyncFn() -> Result<T, Status>) -> Result<T, Status> {
     until("the groups have leaders", async || match request().await {
         Err(status) if status.code() == Code::Unavailable => None,
@@ -134,7 +134,7 @@ fn one_group(options: &mut hearth_controller::Options) {
     options.messages.groups = 1;
 }
 
-/// Returns due messages of all groups, when their leaders answer.
+/// Returns due messages of all groups, when their leaders respond.
 async fn lease_all(cluster: &Cluster, at: u64) -> Vec<(Message, String)> {
     let mut leased = Vec::new();
     for group in 0..4 {
@@ -156,7 +156,7 @@ async fn an_accepted_message_outlives_a_leader_and_is_leased_once() {
         }
     };
     send(0).await;
-    // The same message again is kept once.
+    // A duplicate message is stored once.
     append_to(&cluster, 2, message("r0", "q0", "payload 0")).await;
     let first = lease_all(&cluster, 1).await;
     assert_eq!(first.len(), 20);
@@ -198,7 +198,8 @@ async fn a_settled_message_is_known_and_its_lease_is_over() {
 async fn groups_are_formed_without_the_first_controller() {
     let mut cluster = Cluster::start(3).await;
     cluster.kill(1);
-    // The first controller may have begun to form the groups. The others start without any part of them.
+    // The first controller may have started to form the groups. The others start without any part
+    // of them.
     for id in [2, 3] {
         cluster.stop(id).await;
         cluster.delete_groups(id);
@@ -241,8 +242,8 @@ fn the_number_of_groups_stays() {
 
 const HOUR_MS: i64 = 3_600_000;
 
-/// Consumers go on while there is no controller, and can renew their leases for a while after the
-/// log is back.
+/// Consumers continue while there is no controller, and can renew their leases for a while after
+/// the log is back.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lease_that_ended_while_the_log_was_away_can_be_renewed() {
     let mut cluster = Cluster::start_with(1, one_group).await;
@@ -302,8 +303,8 @@ async fn a_full_log_says_so_and_takes_messages_again_when_there_is_room() {
     assert_eq!(refused().await, None);
 }
 
-/// Consumers wait for messages at the leader for many seconds. The leader's end does not wait for
-/// them.
+/// Consumers wait for messages at the leader for many seconds. The leader's shutdown does not wait
+/// for them.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_controller_ends_though_a_consumer_waits_there() {
     let mut cluster = Cluster::start_with(1, one_group).await;
@@ -321,8 +322,8 @@ async fn a_controller_ends_though_a_consumer_waits_there() {
     // arrived.
     lease(&cluster, 1, 1).await.unwrap();
     cluster.stop(1).await;
-    // The answer is an error. After an empty batch, the consumer would ask this controller again at
-    // once.
+    // The response is an error. After an empty batch, the consumer would ask this controller again
+    // at once.
     let refused = waiting.await.unwrap().unwrap_err();
     assert_eq!(refused.code(), Code::Unavailable);
 }

@@ -32,15 +32,15 @@ pub(crate) struct Known {
     pub(crate) prepared: Vec<pb::Prepare>,
     /// The controller the session is with.
     pub(crate) leader: Option<u64>,
-    /// Time at which the newest answered heartbeat was sent.
+    /// Time at which the newest acknowledged heartbeat was sent.
     pub(crate) heard_at: MonotonicMs,
     pub(crate) is_superseded: bool,
     pub(crate) has_successor: bool,
-    /// Answer to `Prepare`; `None` stays silent.
+    /// Response to `Prepare`; `None` stays silent.
     pub(crate) answer: Option<Result<(), String>>,
 }
 
-/// A worker that ends when it is dropped, without a message to the leader.
+/// A worker that stops when it is dropped, without a message to the leader.
 pub(crate) struct ScriptedWorker {
     pub(crate) known: Arc<Mutex<Known>>,
     leaving: CancellationToken,
@@ -113,7 +113,7 @@ impl ScriptedWorker {
         worker
     }
 
-    /// Ends the worker in order: it gives its permits back, and waits until the leader closes the
+    /// Stops the worker gracefully: it releases its permits, and waits until the leader closes the
     /// session.
     pub(crate) async fn leave(self) {
         self.leaving.cancel();
@@ -127,7 +127,7 @@ impl ScriptedWorker {
         self.known.lock().unwrap()
     }
 
-    /// Takes a permit and keeps it.
+    /// Acquires a permit and holds it.
     pub(crate) fn acquire(&self, pool: &PoolKey) -> bool {
         Self::acquire_of(&self.known, pool)
     }

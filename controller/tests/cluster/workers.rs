@@ -143,8 +143,8 @@ async fn capacity_is_granted_up_to_the_limit_and_not_beyond() {
     assert_eq!(answer.outcome(), Outcome::NotFound);
 }
 
-/// The holder of the only permit does not keep up, so a gateway does not send to it. The gateway
-/// gets no answer that the limit is reached: the permit is idle, and moves to another worker.
+/// The holder of the only permit does not keep up, so a gateway does not send to it. The gateway is
+/// not told that the limit is reached: the permit is idle, and moves to another worker.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_idle_permit_moves_away_from_a_worker_that_does_not_keep_up() {
     let cluster = Cluster::start(1).await;
@@ -178,8 +178,8 @@ async fn an_idle_permit_moves_away_from_a_worker_that_does_not_keep_up() {
     assert_eq!((first.ceiling(&pool), second.ceiling(&pool)), (0, 1));
 }
 
-/// A worker gives an idle permit back, and reports that before the commit. Questions keep coming
-/// meanwhile. The permit is not in use, so no gateway gets the answer that the limit is reached.
+/// A worker releases an idle permit, and reports that before the commit. Requests keep coming
+/// meanwhile. The permit is not in use, so no gateway is told that the limit is reached.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_permit_on_its_way_to_another_worker_is_waited_for() {
     let cluster = Cluster::start_with(1, |options| {
@@ -224,8 +224,7 @@ async fn a_permit_on_its_way_to_another_worker_is_waited_for() {
 }
 
 /// The only permit is with a worker that has just lost its connection. The permit may be idle. So
-/// no gateway gets the answer that the limit is reached before the worker has had time to come
-/// back.
+/// no gateway is told that the limit is reached before the worker has had time to come back.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_holder_that_lost_its_connection_is_waited_for() {
     let cluster = Cluster::start(1).await;
@@ -335,8 +334,8 @@ async fn a_forgotten_workers_permits_go_to_another() {
     .await;
 }
 
-/// A worker that ends in order need not be waited for: its permits are free before its session is
-/// over.
+/// A worker that stops gracefully need not be waited for: its permits are free before its session
+/// is over.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_permits_of_a_worker_that_leaves_go_to_another_at_once() {
     let cluster = Cluster::start(1).await;
@@ -396,8 +395,8 @@ async fn a_silent_workers_permits_go_to_another_when_it_must_have_stopped() {
         (living.ceiling(&pool) == 1).then_some(())
     })
     .await;
-    // The time counts from the last answered heartbeat. On a busy host, the worker fell silent
-    // before it ended.
+    // The time counts from the last acknowledged heartbeat. On a busy host, the worker fell silent
+    // before it stopped.
     let heard_at = known.lock().unwrap().heard_at;
     let waited = SystemClock.monotonic_ms() - heard_at.0;
     assert!(waited >= TTL_MS + 1_000, "{waited} ms");

@@ -129,7 +129,8 @@ impl Cluster {
         let started = runtime.spawn(async move {
             let consensus = Consensus::start(options, Journal::default()).await.unwrap();
             let router = Server::builder().add_service(consensus.peer_service());
-            // The listener was made in another runtime, and would depend on that runtime's reactor.
+            // The listener was created in another runtime, and would depend on that runtime's
+            // reactor.
             let listener = TcpListener::from_std(listener).unwrap();
             let incoming = TcpListenerStream::new(listener);
             tokio::spawn(async move { router.serve_with_incoming(incoming).await.unwrap() });
@@ -139,14 +140,15 @@ impl Cluster {
         self.running.insert(id, Node { consensus, runtime });
     }
 
-    /// Ends a node without a hand-over: its tasks vanish, and its peers see connections reset.
+    /// Kills a node without a leadership transfer: its tasks vanish, and its peers see connections
+    /// reset.
     pub async fn kill(&mut self, id: u64) {
         let node = self.running.remove(&id).unwrap();
         end(node.runtime).await;
         self.keep_port(id);
     }
 
-    /// Stops a node in order.
+    /// Stops a node gracefully.
     pub async fn stop(&mut self, id: u64) {
         let node = self.running.remove(&id).unwrap();
         node.consensus.shutdown().await;

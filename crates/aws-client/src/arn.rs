@@ -13,7 +13,7 @@ pub(crate) struct Target<'a> {
     pub(crate) name: &'a str,
 }
 
-/// Parses an ARN, which must be one of `service`.
+/// Parses an ARN, which must belong to `service`.
 pub(crate) fn parse(arn: &str, service: Service) -> Result<Target<'_>, ServiceError> {
     let found = match Arn::parse(arn) {
         Some(Arn {
@@ -23,16 +23,15 @@ pub(crate) fn parse(arn: &str, service: Service) -> Result<Target<'_>, ServiceEr
             resource,
             ..
         }) if id == service.id() => {
-            // The name of a bucket is unique everywhere. All other targets need a region and an
-            // account.
+            // Bucket names are globally unique. All other targets need a region and an account.
             let is_placed = !region.is_empty() && !account.is_empty();
             let name = match service {
                 Service::EventBridge => resource.strip_prefix("event-bus/"),
                 Service::S3 => Some(resource),
                 Service::Sns | Service::Sqs => Some(resource).filter(|name| !name.contains(':')),
-                // A role has an ARN of IAM, not of STS.
+                // A role's ARN belongs to IAM, not STS.
                 Service::Kms | Service::Sts => None,
-                // Requests to these services are passed on as they are.
+                // Requests to these services are forwarded unchanged.
                 Service::DynamoDb | Service::Kinesis => None,
             };
             name.filter(|name| !name.is_empty() && (is_placed || service == Service::S3))

@@ -1,5 +1,5 @@
-//! One call of a service: its request with the signature, its attempts and its answer. The content
-//! of the requests is in the file of each service.
+//! A single service call: the signed request, its attempts and the response. Each service's own
+//! file builds the request contents.
 //!
 //! ```text
 //! call -> attempt (sign, send, read; within the timeout) -> understood
@@ -34,13 +34,12 @@ use crate::retry::BACKOFF;
 use crate::role::Sender;
 use crate::service::Service;
 
-/// The longest wait for a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// The largest answer that is read, in bytes. Only objects may be larger. The services' own answers
-/// have some hundred bytes.
+/// The response size limit, in bytes. Only objects may be larger. The services' own responses are a
+/// few hundred bytes.
 pub(crate) const ANSWER_MAX_BYTES: usize = 64 * 1024;
 
-/// The time for an answer of hundreds of megabytes.
+/// The timeout for a response of hundreds of megabytes.
 const LARGE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// All characters except RFC 3986's unreserved ones, in forms and in paths.
@@ -50,11 +49,11 @@ pub(crate) const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'_')
     .remove(b'~');
 
-/// The sender of requests. All services share it.
+/// Sends requests. Shared by all services.
 #[derive(Debug)]
 pub(crate) struct Client {
-    /// The HTTP client. It is made at the first request, because it reads the system's CAs, and a
-    /// node that sends nothing need not have them.
+    /// The HTTP client. It is created on the first request, because it reads the system's CAs, and
+    /// a node that sends nothing need not have them.
     http: OnceLock<reqwest::Client>,
     clock: SharedClock,
     random: SharedRandom,
@@ -74,7 +73,7 @@ impl fmt::Debug for Key {
     }
 }
 
-/// The address of a service, and the way that requests to it are signed.
+/// A service's URL, and how requests to it are signed.
 #[derive(Clone, Debug)]
 pub(crate) struct Endpoint {
     pub(crate) service: Service,
@@ -91,15 +90,15 @@ pub(crate) struct Endpoint {
 #[derive(Debug)]
 pub(crate) struct Call {
     method: Method,
-    /// The escaped path below the endpoint's. It is empty or begins with a slash.
+    /// The escaped path relative to the endpoint. It is empty or starts with a slash.
     path: String,
     /// The escaped query.
     query: Option<String>,
     headers: Vec<(HeaderName, HeaderValue)>,
     body: Bytes,
-    /// The largest answer that is read, in bytes.
+    /// The response size limit, in bytes.
     answer_max_bytes: usize,
-    /// The shortest timeout. It counts if the endpoint's options have a shorter one.
+    /// The minimum timeout. It applies if the endpoint's configured timeout is shorter.
     timeout_min: Duration,
 }
 
@@ -117,7 +116,7 @@ impl Call {
         }
     }
 
-    /// Returns a request for a large answer, from a path below the endpoint.
+    /// Builds a request for a large response from a path under the endpoint.
     pub(crate) fn get(path: String, query: Option<String>, answer_max_bytes: usize) -> Self {
         Self {
             method: Method::GET,
@@ -150,7 +149,7 @@ impl Call {
         Self::post(content_type, request.to_json().to_string()).with("x-amz-target", target)
     }
 
-    /// Sets the largest answer in bytes, and the shortest timeout.
+    /// Sets the response size limit in bytes, and the minimum timeout.
     pub(crate) fn answered_with(mut self, max_bytes: usize, timeout: Duration) -> Self {
         self.answer_max_bytes = max_bytes;
         self.timeout_min = timeout;
@@ -165,7 +164,7 @@ impl Call {
 }
 
 impl Endpoint {
-    /// Returns the endpoint of the options, or `None` if they name none.
+    /// Returns the endpoint configured in the options, or `None` if there is none.
     pub(crate) fn new(
         service: Service,
         options: &EndpointOptions,
@@ -228,7 +227,7 @@ impl Endpoint {
         Ok(Request::from_parts(parts, call.body.clone()))
     }
 
-    /// Returns the region in signatures.
+    /// Returns the signing region.
     pub(crate) fn region(&self) -> &str {
         &self.region
     }
@@ -237,7 +236,7 @@ impl Endpoint {
         self.timeout
     }
 
-    /// Returns the address of `path` below the endpoint. `path` begins with a slash.
+    /// Returns the URL of `path` under the endpoint. `path` starts with a slash.
     pub(crate) fn below(&self, path: &str) -> String {
         format!("{}{path}", self.url.as_str().trim_end_matches('/'))
     }
@@ -258,7 +257,7 @@ impl Endpoint {
             .map_err(|error| self.protocol(format!("it cannot be read: {error}")))
     }
 
-    /// Returns the error for an answer that is not one of the service's.
+    /// Returns the error for a response that does not follow the service's protocol.
     pub(crate) fn protocol(&self, reason: impl Into<String>) -> ServiceError {
         ServiceError::Protocol {
             service: self.service,
@@ -276,8 +275,7 @@ impl Client {
         }
     }
 
-    /// Sends a request, and repeats it after errors that may pass. `understand` converts the answer
-    /// of a success.
+    /// Sends a request, retrying on transient errors. `understand` converts a successful response.
     pub(crate) async fn call<T>(
         &self,
         endpoint: &Endpoint,
@@ -326,7 +324,7 @@ impl Client {
         kept(&self.http, build).map_err(|reason| endpoint.unsendable(reason))
     }
 
-    /// Returns the body of a successful answer.
+    /// Returns the body of a successful response.
     async fn attempt(&self, endpoint: &Endpoint, call: &Call) -> Result<Vec<u8>, ServiceError> {
         let request = endpoint.request(call, self.now())?;
         let http = self.http(endpoint)?;
@@ -371,8 +369,8 @@ impl Client {
     }
 }
 
-/// Returns the stored value, or makes and stores it. A failure is not stored: otherwise a node that
-/// had no free file descriptors for a moment could never send again.
+/// Returns the cached value, or creates and caches it. A failure is not cached: otherwise a node
+/// that had no free file descriptors for a moment could never send again.
 fn kept<T>(place: &OnceLock<T>, make: impl FnOnce() -> Result<T, String>) -> Result<&T, String> {
     if let Some(made) = place.get() {
         return Ok(made);

@@ -1,5 +1,5 @@
-//! The reasons why a request to a service failed. Operators read these texts, so each one names the
-//! setting to check. None contains a payload.
+//! Errors from service requests. Operators read these messages, so each names the setting to check.
+//! None contains a payload.
 
 use crate::retry;
 use crate::service::Service;
@@ -24,8 +24,8 @@ pub enum ServiceError {
         /// The kind of target that the ARN should name, such as "a queue".
         wanted: &'static str,
     },
-    /// The target belongs to another account than the function, and the service does not see the
-    /// function's identity. Nothing was sent.
+    /// The target belongs to a different account than the function, and the service does not see
+    /// the function's identity. Nothing was sent.
     #[error(
         "{arn} is of another account than the function. That takes as_role in the table {} of the options",
         service.table()
@@ -35,8 +35,8 @@ pub enum ServiceError {
         /// The ARN of the target.
         arn: String,
     },
-    /// The function is of another account than the operator's, and the service does not see the
-    /// function's identity. Nothing was sent.
+    /// The function belongs to an account other than the operator's, and the service does not see
+    /// the function's identity. Nothing was sent.
     #[error(
         "{service} keeps the resources of account {owner} alone. A function of another account needs as_role in the table {} of the options",
         service.table()
@@ -46,7 +46,7 @@ pub enum ServiceError {
         /// The operator's account.
         owner: String,
     },
-    /// No URL can name the object. Nothing was sent.
+    /// The object key cannot be expressed in a URL. Nothing was sent.
     #[error("an object {key:?} in a bucket {bucket:?} cannot be addressed")]
     BadKey {
         bucket: String,
@@ -62,52 +62,52 @@ pub enum ServiceError {
         /// The role's ARN.
         role: String,
     },
-    /// The request could not be made, because of this node or of the options.
+    /// The request could not be built, because of this node or of the options.
     #[error("a request to {service} cannot be made: {reason}")]
     Unsendable {
         /// The service that the request was for.
         service: Service,
-        /// The reason in words.
+        /// A human-readable reason.
         reason: String,
     },
-    /// There was no answer in time. The service may have done what the request asked for.
+    /// The request timed out. The service may still have executed it.
     #[error(
         "{service} cannot be reached: {reason}. Check url in the table {} of the options, and that a server is there",
         service.table()
     )]
     Unreachable {
         service: Service,
-        /// The failure in words.
+        /// A human-readable description of the failure.
         reason: String,
     },
-    /// The service refused the request.
+    /// The service rejected the request.
     #[error("{service} refused the request with {status}{}", said(code, message))]
     Refused {
         service: Service,
-        /// The HTTP status. It is 200 if only a single event was refused.
+        /// The HTTP status. It is 200 if only a single event was rejected.
         status: u16,
-        /// The service's name of the error. Empty if the answer has none.
+        /// The service's error code. Empty if the response has none.
         code: String,
-        /// The service's text. Empty if the answer has none.
+        /// The service's error message. Empty if the response has none.
         message: String,
     },
-    /// The answer is not one of this service, so the endpoint is probably another server. The
-    /// request may still have had an effect.
+    /// The response does not follow this service's protocol, so the endpoint is probably another
+    /// server. The request may still have had an effect.
     #[error(
         "the endpoint of {service} does not answer as {service}: {reason}. Check url in the table {} of the options",
         service.table()
     )]
     Protocol {
         service: Service,
-        /// The mistake in the answer.
+        /// What is wrong with the response.
         reason: String,
     },
-    /// The answer to an accepted request is too large. The service may have done what the request
-    /// asked for.
+    /// The response to an accepted request is too large. The service may still have executed the
+    /// request.
     #[error("{service} answered with more than {limit_bytes} bytes")]
     TooLarge {
         service: Service,
-        /// The largest answer that is read, in bytes.
+        /// The response size limit, in bytes.
         limit_bytes: usize,
     },
 }
@@ -137,7 +137,7 @@ impl ServiceError {
     }
 
     /// Whether the caller lacks the permission. Not all services use the status 403 for this. SQS
-    /// also uses 403 for requests that come too often.
+    /// also uses 403 for throttling.
     pub fn is_denial(&self) -> bool {
         let is_denied = matches!(self, Self::Refused { status, code, .. }
             if *status == 403 || code.starts_with("AccessDenied"));

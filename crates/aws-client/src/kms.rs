@@ -1,4 +1,4 @@
-//! The decryption of keys by a key service, in KMS's JSON protocol.
+//! Decrypts keys through a key service, using the KMS JSON protocol.
 
 use hearth_node::Seams;
 use http::HeaderValue;
@@ -35,7 +35,7 @@ impl Kms {
     /// endpoint names no region.
     ///
     /// # Errors
-    /// The options do not fit together.
+    /// The options are inconsistent.
     pub fn new(
         options: &EndpointOptions,
         region: &str,
@@ -47,7 +47,7 @@ impl Kms {
         })
     }
 
-    /// Decrypts a text of the service. Both texts are base64.
+    /// Decrypts a ciphertext from the service. Ciphertext and plaintext are base64.
     ///
     /// # Errors
     /// See [`ServiceError`].
@@ -63,7 +63,7 @@ impl Kms {
         let call = Call::post(CONTENT_TYPE, question).with("x-amz-target", target);
         let understand = |answer: Vec<u8>| {
             let answer = serde_json::from_slice::<Decrypted>(&answer);
-            // The error must contain nothing of the answer, because the answer may be a secret.
+            // The error must not quote the response, which may contain a secret.
             answer.map_err(|_| endpoint.protocol("it tells no Plaintext"))
         };
         let answer = self.client.call(endpoint, &call, understand).await?;

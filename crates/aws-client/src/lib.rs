@@ -1,22 +1,23 @@
-//! Clients of the AWS services around a cluster. The operator configures their endpoints: AWS's
-//! own, or servers with the same protocols.
+//! Clients for the AWS services around a cluster. The operator configures their endpoints: AWS
+//! itself, or servers with the same protocols.
 //!
-//! Requests of clients to S3, DynamoDB, Kinesis and SQS can be passed on ([`Services::pass`]).
+//! Client requests to S3, DynamoDB, Kinesis and SQS can be forwarded ([`Services::pass`]).
 //!
 //! Event sources are read from queues and streams (DynamoDB, Kinesis).
 //!
-//! The other clients are used at the end of an event. They can send a message to a queue (SQS) or a topic
-//! (SNS). They can also put an object into a bucket (S3) or an event on a bus (EventBridge). Code
-//! is read from buckets, and a key service (KMS) decrypts the keys of a node. `hearth_core::events`
-//! makes the content of the messages. The gateway decides on the receiver and the time.
+//! The other clients are used when an event completes. They can send a message to a queue (SQS) or
+//! a topic (SNS). They can also put an object into a bucket (S3) or an event on a bus
+//! (EventBridge). Code is read from buckets, and a key service (KMS) decrypts a node's keys.
+//! `hearth_core::events` builds the message contents. The gateway decides where and when to send
+//! them.
 //!
 //! An ARN names the target. The request always goes to the service's configured endpoint, even if
-//! the ARN has another region. So no other host is ever contacted. Without an endpoint, the request
-//! goes to the cluster's own service by the kit. Each request for a function needs the permission of
-//! its role ([`Sender`]).
+//! the ARN has another region, so no other host is ever contacted. Without an endpoint, the request
+//! goes to the cluster's own service through the kit. Each request on behalf of a function must be
+//! allowed by its role ([`Sender`]).
 //!
-//! A call is tried up to three times if its error may pass, and each attempt has the endpoint's
-//! timeout. An attempt without an answer may still have had an effect. So a receiver can get a
+//! A call is attempted up to three times on transient errors, each time with the endpoint's
+//! timeout. An attempt that got no response may still have had an effect, so a receiver can get a
 //! message twice.
 
 mod arn;

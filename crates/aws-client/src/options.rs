@@ -1,5 +1,4 @@
-//! The operator's options for the services: the address of each, and the key that signs requests to
-//! it.
+//! The operator's options for each service: its URL and the key that signs requests to it.
 
 use std::borrow::Cow;
 
@@ -9,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::service::{self, Service};
 
-/// The options for all services. `endpoints_sample!` has the same as a file.
+/// The options for all services. `endpoints_sample!` is the matching sample file.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct ServicesOptions {
@@ -17,26 +16,26 @@ pub struct ServicesOptions {
     pub sqs: EndpointOptions,
     /// SNS topics, for destinations and dead-letter topics.
     pub sns: EndpointOptions,
-    /// S3 buckets, for code, destinations of failures and clients' requests.
+    /// S3 buckets, for code, on-failure destinations and client requests.
     pub s3: EndpointOptions,
     /// EventBridge event buses, for destinations.
     pub events: EndpointOptions,
-    /// DynamoDB tables and their streams. Gateways pass clients' requests on.
+    /// DynamoDB tables and their streams. Gateways forward client requests.
     pub dynamodb: EndpointOptions,
-    /// Kinesis data streams. Gateways pass clients' requests on.
+    /// Kinesis data streams. Gateways forward client requests.
     pub kinesis: EndpointOptions,
-    /// STS, which gives credentials of functions' roles. The other services need it where `as_role`
-    /// is set.
+    /// STS, which issues credentials for functions' roles. The other services need it where
+    /// `as_role` is set.
     pub sts: StsOptions,
 }
 
-/// The service that gives credentials of roles in exchange for identity tokens.
+/// The service that issues role credentials in exchange for identity tokens.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct StsOptions {
-    /// Address of the service, `http://host:port` or `https://host`. Default none.
+    /// URL of the service, `http://host:port` or `https://host`. Default none.
     pub url: String,
-    /// Longest time for one attempt. There are up to three. Default 5s.
+    /// Timeout per attempt. There are up to three. Default 5s.
     pub timeout: HumanDuration,
 }
 
@@ -53,10 +52,10 @@ impl Default for StsOptions {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct EndpointOptions {
-    /// Address of the service, `http://host:port` or `https://host`. Default none: nothing is sent
-    /// to the service.
+    /// URL of the service, `http://host:port` or `https://host`. Default none: nothing is sent to
+    /// the service.
     pub url: String,
-    /// Region in the signatures. Default the cluster's.
+    /// Signing region. Default the cluster's.
     pub region: String,
     /// Key that signs requests. Default none: requests are not signed.
     pub access_key_id: String,
@@ -65,7 +64,7 @@ pub struct EndpointOptions {
     /// Whether requests of functions are signed with credentials of their roles, from the endpoint
     /// of STS, instead of the key. Default false.
     pub as_role: bool,
-    /// Longest time for one attempt of a call. There are up to three. Default 5s.
+    /// Timeout per attempt. There are up to three. Default 5s.
     pub timeout: HumanDuration,
 }
 
@@ -155,8 +154,8 @@ timeout = "5s"
     };
 }
 
-/// The reason why options do not fit together. The text never has a value, because the value may be
-/// a secret in the wrong place.
+/// An inconsistency in the options. The message never quotes a value, because it may be a misplaced
+/// secret.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{}: {problem}", service.table())]
 pub struct ServicesOptionsError {
@@ -165,7 +164,7 @@ pub struct ServicesOptionsError {
 }
 
 impl ServicesOptions {
-    /// Checks the options once, at the start.
+    /// Checks the options once, at startup.
     ///
     /// # Errors
     /// The first endpoint that cannot be used.
@@ -209,7 +208,7 @@ impl ServicesOptions {
 }
 
 impl EndpointOptions {
-    /// Checks the options, and returns the address of the service if there is one.
+    /// Validates the options and returns the service's URL, if one is set.
     pub(crate) fn address(&self, service: Service) -> Result<Option<Url>, ServicesOptionsError> {
         let refused = |problem| ServicesOptionsError { service, problem };
         let has_key = !self.access_key_id.is_empty();
@@ -224,7 +223,7 @@ impl EndpointOptions {
             return Err(refused("timeout leaves no time for an answer"));
         }
         if self.url.is_empty() {
-            // A key or a region without an address means that the operator forgot the address.
+            // A key or region without a URL means that the operator forgot the URL.
             if has_key || !self.region.is_empty() {
                 return Err(refused("url is missing"));
             }

@@ -1,5 +1,5 @@
-//! Clients' requests that are passed on to a service's endpoint. Only the signature is new: it is
-//! made with the endpoint's own key.
+//! Forwards client requests to a service's endpoint. Only the signature changes: the request is
+//! re-signed with the endpoint's own key.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use crate::error::ServiceError;
 use crate::service::Service;
 use crate::services::Services;
 
-/// The longest time until the head of an answer, while the body of a large object is sent.
+/// The timeout for the response head, including the upload of a large object.
 const OBJECT_TIMEOUT: Duration = Duration::from_hours(1);
 /// The same for the other services. Long polling takes 20 seconds.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
@@ -39,12 +39,11 @@ pub fn has_dot_segment(path: &str) -> bool {
 }
 
 impl Services {
-    /// Passes a request on. Its address is the path and the query below the endpoint's address. The
-    /// header `x-amz-content-sha256` must declare the digest of the body.
+    /// Forwards a request. Its path and query are appended to the endpoint's URL. The header
+    /// `x-amz-content-sha256` must declare the digest of the body.
     ///
     /// # Errors
-    /// No endpoint is configured, or there is no answer. An answer with an error is returned as it
-    /// is.
+    /// No endpoint is configured, or there is no response. An error response is returned unchanged.
     pub async fn pass(
         &self,
         service: Service,

@@ -1,6 +1,6 @@
-//! The parser of refusals in any of the protocols. It finds a code and a text in a document. The
-//! document may be JSON or XML, it may be cut off, or it may come from another server. The parser
-//! accepts all of these, because an operator needs any hint that there is.
+//! Parses error responses in any protocol, extracting a code and a message. The body may be JSON or
+//! XML, truncated, or from an unrelated server. The parser accepts all of these, because an
+//! operator needs every available hint.
 
 use std::borrow::Cow;
 
@@ -9,17 +9,17 @@ use serde_json::Value;
 use crate::error::ServiceError;
 use crate::service::Service;
 
-/// The longest code or text that is kept, in bytes. Both are written to logs.
+/// The maximum length of a code or message, in bytes. Both are logged.
 const KEPT_MAX_BYTES: usize = 1_024;
 
-/// Returns the refusal of a body.
+/// Parses an error response body.
 pub(crate) fn read(service: Service, status: u16, body: &[u8]) -> ServiceError {
     let text = String::from_utf8_lossy(body);
     let (code, message) = of_json(&text).unwrap_or_else(|| of_xml(&text));
     refused(service, status, &code, &message)
 }
 
-/// Returns a refusal, with code and text cut to the allowed length.
+/// Builds a rejection, truncating its code and message to the limit.
 pub(crate) fn refused(service: Service, status: u16, code: &str, message: &str) -> ServiceError {
     let cut = |text: &str| text[..text.floor_char_boundary(KEPT_MAX_BYTES)].to_owned();
     ServiceError::Refused {
@@ -58,7 +58,7 @@ fn of_xml(text: &str) -> (String, String) {
 }
 
 /// Returns the content of the first element with this name. The element must have no attributes,
-/// and it must have an end.
+/// and it must have a closing tag.
 pub(crate) fn between<'a>(text: &'a str, name: &str) -> Option<&'a str> {
     let (_, rest) = text.split_once(&format!("<{name}>"))?;
     Some(rest.split_once(&format!("</{name}>"))?.0.trim())
@@ -71,7 +71,7 @@ fn unescape(text: &str) -> String {
         ("&gt;", ">"),
         ("&quot;", "\""),
         ("&apos;", "'"),
-        // This entity comes last. Otherwise its result could be taken for another entity.
+        // This entity comes last. Otherwise its result could be mistaken for another entity.
         ("&amp;", "&"),
     ];
     let plain = entities
@@ -127,7 +127,7 @@ mod tests {
                 "NoSuchBucket",
                 "<b> &amp; \"c\" isn't",
             ),
-            // These documents are cut off.
+            // These documents are truncated.
             (
                 "<Error><Code>SlowDown</Code><Message>Reduce",
                 "SlowDown",

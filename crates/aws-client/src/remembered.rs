@@ -1,10 +1,10 @@
-//! A cache of services' answers by name. When it is full, all entries are deleted, and each name
+//! A cache of service responses by name. When it is full, all entries are deleted, and each name
 //! costs one more request.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 
-/// The most names in the cache. Each needs some hundred to a few thousand bytes.
+/// The cache capacity. Each entry needs a few hundred to a few thousand bytes.
 const NAMES_MAX: usize = 1_000;
 
 /// A cache of values by name.

@@ -1,20 +1,19 @@
-//! The errors that may pass, and the schedule of attempts. `hearth_node` has the code of the
-//! schedule and its jitter.
+//! Retryable errors and the retry schedule. Backoff and jitter are implemented in `hearth_node`.
 
 use std::time::Duration;
 
 use hearth_node::grpc::Backoff;
 
-/// The schedule: three attempts, as AWS's own clients make. The pauses between them are at most 100
-/// ms and 200 ms, because the end of an event waits for the call.
+/// The schedule: three attempts, like AWS's own clients. The pauses between them are at most 100 ms
+/// and 200 ms, because an event's completion waits for the call.
 pub(crate) const BACKOFF: Backoff = Backoff {
     first: Duration::from_millis(100),
     limit: Duration::from_secs(1),
     attempts: 3,
 };
 
-/// The codes of throttles and of faults, for any status. They are those of AWS's clients, SQS's
-/// own, and those of single events, which EventBridge returns with status 200.
+/// The throttling and server error codes, retryable with any status. They are those of AWS's
+/// clients, SQS's own, and those of single events, which EventBridge returns with status 200.
 /// `LimitExceededException` is left out, because it is not a throttle with most services.
 const PASSING: &[&str] = &[
     "BandwidthLimitExceeded",
@@ -41,7 +40,7 @@ const PASSING: &[&str] = &[
 
 /// Whether the same request may succeed a moment later.
 pub(crate) fn is_passing(status: u16, code: &str) -> bool {
-    // These are Request Timeout, Too Many Requests, and all faults of the server.
+    // These are Request Timeout, Too Many Requests, and all server errors.
     matches!(status, 408 | 429 | 500..) || PASSING.contains(&code)
 }
 

@@ -1,5 +1,5 @@
-//! Credentials of functions' roles, for services that must see the identity of the caller. STS
-//! gives them in exchange for an identity token. AWS's STS and MinIO's do so. Source:
+//! Credentials for functions' roles, for services that must see the identity of the caller. STS
+//! issues them in exchange for an identity token. AWS's STS and MinIO's do so. Source:
 //! <https://docs.aws.amazon.com/STS/latest/APIReference/API_AssumeRoleWithWebIdentity.html>
 
 use std::fmt;
@@ -19,10 +19,10 @@ use crate::service::Service;
 use crate::services::Services;
 
 const CONTENT_TYPE: &str = "application/x-www-form-urlencoded; charset=utf-8";
-/// The longest time for which credentials are used. If the service loses them earlier, they do not
-/// work until then.
+/// The maximum time that credentials are cached. If the service forgets them earlier, requests fail
+/// until then.
 const KEPT_FOR: Duration = Duration::from_secs(15 * 60);
-/// The time before the end of credentials at which they are replaced.
+/// How long before expiry credentials are renewed.
 const RENEWED_BEFORE: Duration = Duration::from_secs(60);
 
 /// The function or pipe for which a request is sent.

@@ -1,4 +1,4 @@
-//! The services that this crate has clients of, and their names.
+//! The services that this crate has clients for, and their names.
 
 use hearth_core::Arn;
 use std::fmt;
@@ -6,25 +6,25 @@ use std::fmt;
 /// A service of AWS, or of a server with the same protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Service {
-    /// The service of tables, and of their streams.
+    /// Tables and their streams.
     DynamoDb,
-    /// The service of event buses.
+    /// Event buses.
     EventBridge,
-    /// The service of data streams.
+    /// Data streams.
     Kinesis,
-    /// The service of keys that never leave it.
+    /// Encryption keys that never leave the service.
     Kms,
-    /// The service of buckets.
+    /// Buckets.
     S3,
-    /// The service of topics.
+    /// Topics.
     Sns,
-    /// The service of queues.
+    /// Queues.
     Sqs,
-    /// The service of roles' credentials.
+    /// Role credentials.
     Sts,
 }
 
-/// All services that an operator can configure an endpoint of.
+/// All services that an operator can configure an endpoint for.
 pub(crate) const ALL: [Service; 7] = [
     Service::DynamoDb,
     Service::EventBridge,
@@ -66,7 +66,7 @@ impl Service {
         }
     }
 
-    /// Returns the table of options that has the service's address.
+    /// Returns the configuration table that holds the service's URL.
     pub(crate) fn table(self) -> String {
         match self {
             Self::Kms => "environments.kms".to_owned(),

@@ -1,4 +1,4 @@
-//! The clients of all services with their endpoints. The operations of each service are in its own
+//! The clients for all services with their endpoints. The operations of each service are in its own
 //! file.
 
 use std::borrow::Cow;
@@ -15,7 +15,7 @@ use crate::remembered::Remembered;
 use crate::role::{RoleKey, Sender};
 use crate::service::{self, Service};
 
-/// Clients of all services. Each node has one.
+/// Clients for all services. Each node has one.
 #[derive(Debug)]
 pub struct Services {
     pub(crate) client: Client,
@@ -24,7 +24,7 @@ pub struct Services {
     /// The credentials of roles by account, role and function.
     pub(crate) role_keys: Remembered<RoleKey>,
     endpoints: Vec<Endpoint>,
-    /// The operator's account. The servers behind the endpoints keep its resources alone.
+    /// The operator's account. The servers behind the endpoints store only its resources.
     owner: String,
 }
 
@@ -33,7 +33,7 @@ impl Services {
     /// region. `owner` is the operator's account.
     ///
     /// # Errors
-    /// The same as of [`ServicesOptions::validate`].
+    /// The same as [`ServicesOptions::validate`].
     pub fn new(
         options: &ServicesOptions,
         region: &str,
@@ -146,7 +146,7 @@ impl Services {
                 Ok(cx.platform.authorize_external(cx, action, arn).await?)
             };
             authorized.await.map_err(|failure: Failure| {
-                // Readers would take a validation error for one about their position.
+                // Readers would mistake a validation error for an invalid position.
                 let (status, code) = match failure.status {
                     500.. => (503, "ServiceUnavailable"),
                     _ => (403, "AccessDenied"),

@@ -1,4 +1,4 @@
-//! Messages to topics, in SNS's query protocol: requests are forms, and answers are XML.
+//! Messages to topics, in SNS's query protocol: requests are forms, and responses are XML.
 
 use hearth_kit::TargetMessage;
 use percent_encoding::utf8_percent_encode;

@@ -22,14 +22,14 @@ use crate::role::Sender;
 use crate::service::Service;
 use crate::services::Services;
 
-/// The most messages that SQS returns or deletes at a time.
+/// The maximum number of messages that SQS returns or deletes at a time.
 pub const RECEIVED_MAX: usize = 10;
 /// The longest wait for messages. "Enter a value from 0 to 20 seconds."
 const RECEIVE_WAIT_MAX_S: u64 = 20;
 /// The number of attempts to delete the same messages. SQS may delete some of them and fail at
 /// others.
 const DELETE_TRIES: u32 = 2;
-/// The largest answer with messages: ten messages of 1 MiB each, as JSON.
+/// The largest response with messages: ten messages of 1 MiB each, as JSON.
 const MESSAGES_MAX_BYTES: usize = 32 * 1024 * 1024;
 
 /// A queue on which a sender may run an action.
@@ -85,7 +85,7 @@ impl Services {
             queue_url: &queue.url,
             max_number_of_messages: most.clamp(1, RECEIVED_MAX),
             wait_time_seconds: wait_s,
-            // Other vendors' servers do not know the newer member for these attributes.
+            // Other vendors' servers do not know the newer parameter for these attributes.
             attribute_names: &["All"],
             message_attribute_names: &["All"],
         };
@@ -178,7 +178,7 @@ impl Services {
     }
 
     /// Returns the queue's URL from SQS. If that request is denied, returns the URL that the queue
-    /// has at AWS. There a role may use a queue without the permission to ask for its URL, as with
+    /// has at AWS. There a role may use a queue without the permission to request its URL, as with
     /// `AWSLambdaSQSQueueExecutionRole`.
     async fn queue_url(
         &self,

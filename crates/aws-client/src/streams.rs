@@ -1,5 +1,5 @@
 //! Records of streams, in the JSON protocols of DynamoDB Streams and Kinesis. An iterator is the
-//! service's own text for a position in a shard. It lives for some minutes.
+//! service's opaque token for a position in a shard. It is valid for a few minutes.
 
 use std::time::Duration;
 
@@ -19,16 +19,16 @@ use crate::role::Sender;
 use crate::service::Service;
 use crate::services::Services;
 
-/// The largest answer with records: 10 MB in base64, with some room.
+/// The largest response with records: 10 MB in base64, with some headroom.
 const RECORDS_MAX_BYTES: usize = 32 << 20;
 /// The largest list of shards.
 const SHARDS_MAX_BYTES: usize = 4 << 20;
-/// The most pages of a list of shards. A list is longer than that only by an error.
+/// The page limit when listing shards. Only a bug produces a longer list.
 const PAGES_MAX: usize = 1_000;
-/// The longest wait of a server for records.
+/// The maximum time that a server waits for records.
 pub const RECORDS_WAIT: Duration = Duration::from_secs(1);
-/// The header that asks for the wait. The DynamoDB of `hearth up` knows it, other servers ignore
-/// it.
+/// The header that requests long polling. The DynamoDB of `hearth up` supports it, other servers
+/// ignore it.
 const WAIT: &str = "x-hearth-wait-ms";
 
 /// One of the two protocols.
@@ -106,7 +106,7 @@ struct Records<T> {
     next_shard_iterator: Option<String>,
 }
 
-/// Records with the iterator behind them. A shard that has ended has none.
+/// Records and the next iterator. A shard that has ended has no next iterator.
 pub type RecordPage = (Vec<Record>, Option<String>);
 
 impl Protocol {
@@ -226,7 +226,7 @@ impl Services {
                 input["Timestamp"] = Value::from(Duration::from_millis(at.0).as_secs_f64());
                 "AT_TIMESTAMP"
             }
-            // DynamoDB has no iterators by time. The reader leaves older records out.
+            // DynamoDB has no iterators by time. The reader skips older records.
             Position::Oldest | Position::Since(_) => "TRIM_HORIZON",
         };
         input["ShardIteratorType"] = Value::from(kind);
@@ -236,8 +236,8 @@ impl Services {
         Ok(answer.await?.shard_iterator)
     }
 
-    /// Returns the next records of a shard, and the iterator behind them. A server may wait a
-    /// moment for the first one.
+    /// Returns the next records of a shard, and the next iterator. A server may wait a moment for
+    /// the first one.
     ///
     /// # Errors
     /// See [`ServiceError`].

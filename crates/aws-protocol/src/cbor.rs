@@ -1,6 +1,6 @@
-//! `application/x-amz-cbor-1.1`: the documents of awsJson1.1 in CBOR. The SDKs for Java use it.
-//! Bytes are bytes there, not base64. Behind the tag of times, AWS counts milliseconds and not
-//! seconds: <https://github.com/aws/aws-sdk-java-v2/issues/4661>
+//! `application/x-amz-cbor-1.1`: awsJson1.1 documents in CBOR, as used by the Java SDKs. Blobs are
+//! raw bytes, not base64. Under the timestamp tag, AWS counts milliseconds, not seconds:
+//! <https://github.com/aws/aws-sdk-java-v2/issues/4661>
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -15,12 +15,12 @@ use crate::types::Timestamp;
 
 pub const CONTENT_TYPE: &str = "application/x-amz-cbor-1.1";
 
-/// The tag of a time.
+/// The CBOR tag for timestamps.
 const TIME: u64 = 1;
 const NANOS_PER_MILLI: i128 = 1_000_000;
-/// The most levels of a document, as in JSON.
+/// The maximum nesting depth, as in JSON.
 const DEPTH_MAX: usize = 128;
-/// Bytes of a string besides its content, with its share of a member of an object.
+/// The overhead of a string in bytes, including its share of an object member.
 const STRING_BYTES: usize = 48;
 
 /// Whether the body of a request is in CBOR.
@@ -48,7 +48,7 @@ pub(crate) fn malformed() -> ApiError {
     ApiError::serialization("The body is not valid CBOR.")
 }
 
-/// Estimates the bytes of a document as a JSON value, from the heads of its items (RFC 8949, 3).
+/// Estimates a document's size as a JSON value, from its item headers (RFC 8949, 3).
 pub(crate) fn parsed_size(document: &[u8]) -> usize {
     let limit = memory_limit(document.len());
     let (mut size, mut rest) = (0, document);
@@ -64,7 +64,7 @@ pub(crate) fn parsed_size(document: &[u8]) -> usize {
             .iter()
             .fold(start, |n, byte| (n << 8) | u64::from(*byte));
         let length = usize::try_from(argument).map_or(after.len(), |n| n.min(after.len()));
-        // Bytes exist in base64 too, for a moment.
+        // Byte strings are briefly held in base64 as well.
         let (skipped, bytes) = match major {
             2 => (length, STRING_BYTES + 3 * length),
             3 => (length, STRING_BYTES + length),
@@ -78,13 +78,13 @@ pub(crate) fn parsed_size(document: &[u8]) -> usize {
     size
 }
 
-/// Returns a time of milliseconds as seconds.
+/// Converts a timestamp from milliseconds to seconds.
 fn of_millis(time: Cbor) -> Option<Value> {
     let millis = time.as_integer()?.try_into().ok()?;
     serde_json::to_value(Timestamp::from_unix_ms(millis)?).ok()
 }
 
-/// Returns a value as JSON, with bytes in base64. `time` reads what is behind the tag of times.
+/// Returns a value as JSON, with bytes in base64. `time` converts tagged timestamps.
 pub(crate) fn json(value: Cbor, time: fn(Cbor) -> Option<Value>) -> Option<Value> {
     let json = |value| json(value, time);
     Some(match value {
@@ -106,8 +106,8 @@ pub(crate) fn json(value: Cbor, time: fn(Cbor) -> Option<Value>) -> Option<Value
     })
 }
 
-/// Writes a document of awsJson1.1. The members with the name `blob` have bytes, and the names of
-/// times end with `Timestamp`.
+/// Writes an awsJson1.1 document. Members with the name `blob` hold bytes, and timestamp members
+/// have names that end with `Timestamp`.
 #[must_use]
 pub fn write(document: &Value, blob: &str) -> Vec<u8> {
     let mut out = Vec::new();

@@ -49,7 +49,7 @@ pub const REQUEST_ENTITY_TOO_LARGE: ErrorCode =
     ErrorCode::new("RequestEntityTooLargeException", 413).shared(413, "RequestEntityTooLarge", 413);
 pub const REQUEST_TIMEOUT: ErrorCode =
     ErrorCode::new("RequestTimeoutException", 408).shared(408, "RequestTimeout", 408);
-/// A value has another type than its member.
+/// A value's type does not match its member.
 pub const SERIALIZATION: ErrorCode = ErrorCode::new("SerializationException", 400)
     .with_capital()
     .shared(400, "ValidationError", 400);
@@ -61,6 +61,6 @@ pub const UNKNOWN_OPERATION: ErrorCode =
     ErrorCode::new("UnknownOperationException", 404).shared(400, "InvalidAction", 400);
 pub const UNRECOGNIZED_CLIENT: ErrorCode =
     ErrorCode::new("UnrecognizedClientException", 403).shared(400, "InvalidClientTokenId", 403);
-/// A value breaks a constraint of the model.
+/// A value violates a constraint of the model.
 pub const VALIDATION: ErrorCode =
     ErrorCode::new("ValidationException", 400).shared(400, "ValidationError", 400);

@@ -1,6 +1,6 @@
 //! The order in which AWS's messages list the members of an enumeration.
 //!
-//! AWS keeps the members in hash tables of Java, and a message lists them bucket by bucket. Both
+//! AWS stores the members in Java hash tables, and a message lists them bucket by bucket. Both
 //! orders were worked out from recorded messages; the tests have some of them.
 
 /// Buckets of the table that holds a model's enumeration. The table never grows.
@@ -17,7 +17,8 @@ pub(crate) fn of_model(members: &[&'static str]) -> Vec<&'static str> {
     listed
 }
 
-/// Returns the members in the order of a `java.util.HashSet` that they were put into in this order.
+/// Returns the members in the iteration order of a `java.util.HashSet`, given their insertion
+/// order.
 pub fn of_set(mut members: Vec<&'static str>) -> Vec<&'static str> {
     let mut buckets = SET_BUCKETS;
     // The set doubles its table when more than three quarters are in use.

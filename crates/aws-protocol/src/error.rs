@@ -17,7 +17,7 @@ pub struct ErrorCode {
     pub status: u16,
     /// The body in restJson1.
     pub body: Body,
-    /// The forms in the other protocols, if they differ.
+    /// Overrides for the other protocols, if they differ.
     shared: Option<Shared>,
 }
 
@@ -114,7 +114,7 @@ fn status_code(status: u16) -> StatusCode {
     StatusCode::from_u16(status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR)
 }
 
-/// An error with its text for the client.
+/// An error with its message for the client.
 #[derive(Debug, thiserror::Error)]
 #[error("{}: {message}", code.name)]
 pub struct ApiError {
@@ -193,7 +193,7 @@ impl ApiError {
         self
     }
 
-    /// Keeps the cause for the log. No client gets it.
+    /// Attaches the cause for logging. It is never sent to clients.
     #[must_use]
     pub fn with_source(mut self, source: impl Into<Box<dyn Error + Send + Sync>>) -> Self {
         self.source = Some(source.into());
@@ -209,7 +209,7 @@ impl ApiError {
         status_code(self.code.status)
     }
 
-    /// Returns the text for the client.
+    /// Returns the message for the client.
     pub fn message(&self) -> &str {
         &self.message
     }

@@ -1,4 +1,4 @@
-//! Event streams: the framing of an answer in several messages
+//! Event streams: the framing of a response in several messages
 //! (`application/vnd.amazon.eventstream`).
 //!
 //! Each message has a prelude (total length, length of the headers, CRC32 of both), headers, a
@@ -7,7 +7,7 @@
 use bytes::{BufMut as _, Bytes, BytesMut};
 use serde::Serialize;
 
-/// The content type of an answer as an event stream.
+/// The content type of an event stream response.
 pub const CONTENT_TYPE: &str = "application/vnd.amazon.eventstream";
 
 /// The content type of a message with a document as its payload.
@@ -27,22 +27,22 @@ pub fn bytes_event(event_type: &str, payload: &[u8]) -> Bytes {
 /// Returns a message with a document as its payload.
 #[must_use]
 pub fn json_event<T: Serialize>(event_type: &str, document: &T) -> Bytes {
-    // The shapes of the model cannot fail to be written.
+    // Serializing a model shape cannot fail.
     let payload = serde_json::to_vec(document).unwrap_or_default();
     event(event_type, JSON, &payload)
 }
 
-/// Returns the first message of an answer in an RPC protocol. It has the members of the output
-/// besides the stream, and there are none.
+/// Returns the first message of a response in an RPC protocol. It carries the output members other
+/// than the stream, of which there are none.
 #[must_use]
 pub fn initial_response() -> Bytes {
     event("initial-response", JSON, b"{}")
 }
 
-/// Returns the message that ends an answer with an exception of the model.
+/// Returns the message that ends a response with an exception of the model.
 #[must_use]
 pub fn exception<T: Serialize>(exception_type: &str, document: &T) -> Bytes {
-    // The shapes of the model cannot fail to be written.
+    // Serializing a model shape cannot fail.
     let payload = serde_json::to_vec(document).unwrap_or_default();
     message(
         &[
@@ -54,7 +54,7 @@ pub fn exception<T: Serialize>(exception_type: &str, document: &T) -> Bytes {
     )
 }
 
-/// Returns a message of an answer with its payload.
+/// Returns a response message with its payload.
 #[must_use]
 pub fn event(event_type: &str, content_type: &str, payload: &[u8]) -> Bytes {
     message(

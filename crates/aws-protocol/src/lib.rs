@@ -8,13 +8,13 @@
 //! - [`model`]: the content of a service's model, and the traits of typed inputs and outputs.
 //! - [`wire`]: requests to members, outputs and errors to responses, in any protocol.
 //! - [`protocol`]: one module for each protocol.
-//! - [`validate`]: the constraints of the model, with AWS's texts.
+//! - [`validate`]: the constraints of the model, with AWS's error messages.
 //! - [`error`]: [`ApiError`]. [`codes`]: the codes that all services share.
 //! - [`sigv4`]: signatures. [`sigv4::Verifier`] checks the head before the body is read.
 //! - [`proxy`]: HTTP requests as events of functions.
 //! - [`cbor`]: documents of the JSON protocol in CBOR.
-//! - [`event_stream`]: the messages of an answer that comes in parts.
-//! - [`other_service`]: refusals of requests for services that Hearth does not have.
+//! - [`event_stream`]: the messages of a streamed response.
+//! - [`other_service`]: rejects requests for services that Hearth does not have.
 
 pub mod cbor;
 pub mod codes;

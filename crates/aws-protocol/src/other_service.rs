@@ -1,5 +1,5 @@
 //! Requests for AWS services without a model here. This module finds the service that a request is
-//! for, and makes errors that each client of the service can read.
+//! for, and builds errors that each client of the service can read.
 
 use bytes::Bytes;
 use http::header::{CONTENT_TYPE, HeaderName, HeaderValue};
@@ -12,10 +12,10 @@ use crate::router::query_pairs;
 use crate::sigv4;
 use crate::{cbor, codes};
 
-/// The services that answer with XML although a request has no form, by their names in credential
+/// The services that respond with XML although a request has no form, by their names in credential
 /// scopes.
 const REST_XML: [&str; 3] = ["cloudfront", "route53", "s3"];
-/// The longest name that is repeated to the client.
+/// The longest name that is echoed to the client.
 const NAME_MAX: usize = 64;
 
 const REQUEST_ID: HeaderName = HeaderName::from_static("x-amzn-requestid");
@@ -35,7 +35,7 @@ pub struct OtherService {
     protocol: Protocol,
 }
 
-/// The protocols of AWS, as far as their errors differ.
+/// AWS protocols, distinguished only where their errors differ.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Protocol {
     /// rpcv2Cbor, or awsJson1.1 with documents in CBOR.
@@ -77,7 +77,7 @@ impl OtherService {
         })
     }
 
-    /// Returns the refusal of a request to a service that Hearth does not have.
+    /// Returns the rejection for a request to a service that Hearth does not have.
     pub fn refusal(&self, own: &[&str], request_id: &str) -> Response<Bytes> {
         let text = format!(
             "Hearth does not have the service {}. It has: {}.",
@@ -94,7 +94,7 @@ impl OtherService {
             Protocol::Cbor { .. } | Protocol::Json { .. } => error.code().in_json(),
             Protocol::RestJson => (error.code().name, error.status()),
             Protocol::Xml | Protocol::Ec2 => error.code().in_query(),
-            // S3's name of an unknown access key.
+            // S3's code for an unknown access key.
             Protocol::S3 if error.code() == codes::UNRECOGNIZED_CLIENT => {
                 ("InvalidAccessKeyId", StatusCode::FORBIDDEN)
             }

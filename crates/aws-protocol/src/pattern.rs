@@ -1,4 +1,4 @@
-//! Regular expressions of Java, matched by the `regex` crate, which has no look-around.
+//! Java regular expressions, matched by the `regex` crate, which has no look-around.
 
 use std::sync::OnceLock;
 
@@ -53,7 +53,7 @@ const ARN_PREFIX: &str = r"(arn:(aws[a-zA-Z-]*)?:lambda:)?((eusc-)?[a-z]{2}((-go
 /// The pattern of word characters that are not only digits.
 const NOT_NUMERIC: &str = "[0-9]*[a-zA-Z_-][0-9a-zA-Z_-]*";
 
-/// Returns a pattern for the `regex` crate, and a pattern of the values that are excepted.
+/// Returns a pattern for the `regex` crate, and a pattern for the values to exclude.
 ///
 /// Patterns with look-around are rewritten by hand, so that they match exactly the same strings.
 pub(crate) fn translated(java: &str) -> (String, Option<&'static str>) {

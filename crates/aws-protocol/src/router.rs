@@ -1,10 +1,10 @@
-//! The search for the operation of a method and a path. The code is pure and knows no service.
+//! Finds the operation for a method and a path. The code is pure and service-independent.
 
 use percent_encoding::percent_decode_str;
 
 use crate::model::{Operation, Segment};
 
-/// The most segments of a path that is searched for. The longest template has 6 segments, and a
+/// The maximum number of segments in a routed path. The longest template has 6 segments, and a
 /// label that is an ARN with unescaped slashes adds a few.
 const MAX_SEGMENTS: usize = 32;
 
@@ -12,7 +12,7 @@ const MAX_SEGMENTS: usize = 32;
 pub type Label = (&'static str, String);
 
 /// Returns the operation of a method and a path, and the labels. The template with most literal
-/// segments wins. Among equal ones the template that demands most query parameters wins.
+/// segments wins. Among equal ones the template that requires most query parameters wins.
 pub fn find(
     table: &'static [Operation],
     method: &str,
@@ -20,13 +20,13 @@ pub fn find(
     query: Option<&str>,
 ) -> Option<(&'static Operation, Vec<Label>)> {
     let path = path.strip_prefix('/')?;
-    // Older SDKs write the paths of collections with a slash at the end.
+    // Older SDKs write the paths of collections with a trailing slash.
     let path = path.strip_suffix('/').unwrap_or(path);
     let segments: Vec<&str> = path.split('/').collect();
     if segments.len() > MAX_SEGMENTS {
         return None;
     }
-    // A label is normally one segment. If no template fits, an ARN may have several segments,
+    // A label is normally one segment. If no template matches, an ARN may have several segments,
     // because some clients and proxies do not escape its slashes.
     best(table, method, &segments, query, false)
         .or_else(|| best(table, method, &segments, query, true))
@@ -59,9 +59,9 @@ fn best(
     best.map(|(_, operation, labels)| (operation, labels))
 }
 
-/// Whether the literal segments of a template fit the path. Most templates do not fit, and this is
-/// the cheap part of the comparison. A label with several segments moves all segments after it. So
-/// only the segments before the first such label are compared.
+/// Whether the literal segments of a template match the path. Most templates do not match, and this
+/// is the cheap part of the comparison. A label with several segments shifts all segments after it.
+/// So only the segments before the first such label are compared.
 fn has_same_literals(template: &[Segment], path: &[&str], spread: bool) -> bool {
     let is_wide = |segment: &Segment| match segment {
         Segment::Literal(_) => false,
@@ -133,7 +133,7 @@ fn decode(text: &str) -> Option<String> {
     percent_decode_str(text).decode_utf8().ok().map(Into::into)
 }
 
-/// Returns the decoded pairs of a query string. Pairs that are not UTF-8 are left out.
+/// Returns the decoded pairs of a query string. Pairs that are not UTF-8 are skipped.
 pub(crate) fn query_pairs(query: &str) -> impl Iterator<Item = (String, String)> {
     query
         .split('&')

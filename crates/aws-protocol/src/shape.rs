@@ -72,7 +72,7 @@ pub struct Member {
     pub location: Location,
 }
 
-/// The place of a member in a request or an answer.
+/// The location of a member in a request or a response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Location {
     /// The JSON body, as one of its members.

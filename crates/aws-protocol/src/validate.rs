@@ -1,5 +1,4 @@
-//! The check of a request's members against the constraint tables, with AWS's texts for the
-//! violations.
+//! Validates a request's members against the constraint tables, using AWS's violation messages.
 
 use std::fmt::Write as _;
 
@@ -11,11 +10,11 @@ use crate::shape::{Kind, Shape};
 
 /// The number of violations after which the check skips further values.
 const VIOLATIONS_MAX: usize = 100;
-/// The characters that are kept at each end of a text about violations. The text quotes values that
+/// The characters that are kept at each end of a violation message. The message quotes values that
 /// may be megabytes long, and the violated constraint is at its end.
 const KEPT_CHARS: usize = 2_048;
 
-/// Shortens a text about violations, or a value in it.
+/// Shortens a violation message, or a value in it.
 pub(crate) fn excerpt(text: String) -> String {
     shortened(text, KEPT_CHARS)
 }
@@ -210,7 +209,7 @@ fn violation(shape: &'static Shape, value: &Value, path: &str, constraint: &str)
     }
 }
 
-/// Makes a violation as `violation` does. It hides the collection if its elements are sensitive.
+/// Builds a violation as `violation` does. It hides the collection if its elements are sensitive.
 fn violation_of(
     shape: &'static Shape,
     element: &'static Shape,
@@ -225,7 +224,7 @@ fn violation_of(
     violation(shape, value, path, constraint)
 }
 
-/// Returns the constraints that a value breaks, in AWS's order: length or range, pattern, enum.
+/// Returns the constraints that a value violates, in AWS's order: length or range, pattern, enum.
 fn violated(shape: &'static Shape, value: &Value) -> Vec<String> {
     let broken = constraints(shape).into_iter();
     broken
@@ -234,10 +233,10 @@ fn violated(shape: &'static Shape, value: &Value) -> Vec<String> {
         .collect()
 }
 
-/// The shape of elements that need no value. In a recorded message AWS does not demand one.
+/// The shape of elements that may be null. In a recorded message AWS does not require a value.
 const NULLABLE: &str = "SubnetId";
 
-/// Returns all demands on an element, such as `[a, b, Member must not be null]`.
+/// Returns all constraints on an element, such as `[a, b, Member must not be null]`.
 fn all_of(shape: &'static Shape) -> String {
     let mut texts: Vec<String> = constraints(shape)
         .iter()
@@ -252,7 +251,7 @@ fn all_of(shape: &'static Shape) -> String {
 enum Constraint {
     MaxLength(i64),
     MinLength(i64),
-    /// The longest length of a blob, which arrives as base64 text.
+    /// The maximum length of a blob, which arrives as base64 text.
     MaxBytes(i64),
     MinBytes(i64),
     MaxInteger(i64),
@@ -352,7 +351,7 @@ impl std::fmt::Display for Constraint {
     }
 }
 
-/// Returns the characters of a string, or the elements of a collection.
+/// Returns the number of characters in a string, or of elements in a collection.
 fn length(value: &Value) -> i64 {
     let length = match value {
         Value::String(text) => text.chars().count(),

@@ -1,4 +1,4 @@
-//! Requests and answers of any service in any protocol.
+//! Requests and responses of any service in any protocol.
 
 use bytes::Bytes;
 use http::Response;
@@ -34,16 +34,16 @@ impl From<Map<String, Value>> for Members {
     }
 }
 
-/// Removes the members that an input does not have. No handler reads them, so a check of permissions
-/// must not believe them.
+/// Removes the members that an input does not have. No handler reads them, so authorization must
+/// not trust them.
 fn keep_known(input: Option<&Shape>, named: &mut Map<String, Value>) {
     let known = || input.into_iter().flat_map(Shape::members);
     named.retain(|name, _| known().any(|member| member.name == name));
 }
 
 impl Members {
-    /// Returns the members of a call that did not come by HTTP. A raw body is a member like the
-    /// others there, as text.
+    /// Returns the members of a call that did not arrive over HTTP. A raw body is a member like any
+    /// other in such a call, as text.
     pub fn of_call(operation: &Operation, mut named: Map<String, Value>) -> Self {
         let raw = operation.input.and_then(Shape::raw_payload);
         let payload = raw.and_then(|member| match named.remove(member.name)? {
@@ -77,7 +77,7 @@ pub struct Answer {
 }
 
 impl Answer {
-    /// Returns the answer with a typed output.
+    /// Serializes a typed output.
     ///
     /// # Errors
     /// The output cannot be written as JSON.
@@ -99,8 +99,8 @@ impl Answer {
         serde_json::from_slice(&self.json).unwrap_or_default()
     }
 
-    /// Returns the members for a caller that does not use HTTP. A raw body is a member like the others
-    /// there, as text.
+    /// Returns the members for a caller that does not use HTTP. A raw body is a member like any
+    /// other for such a caller, as text.
     pub fn of_call(&self, operation: &Operation) -> Map<String, Value> {
         let mut members = self.members();
         let raw = operation.output.and_then(Shape::raw_payload);
@@ -185,7 +185,7 @@ impl Model {
     /// Checks the constraints of an operation's input.
     ///
     /// # Errors
-    /// One text names all constraints that the members break.
+    /// One message lists all constraints that the members violate.
     pub fn check(&self, operation: &Operation, members: &Members) -> Result<(), ApiError> {
         let Some(shape) = operation.input else {
             return Ok(());
@@ -194,17 +194,17 @@ impl Model {
         self.refuse(&validate::violations(shape, &members.named, payload_bytes))
     }
 
-    /// Refuses an input if it has violations.
+    /// Rejects an input if it has violations.
     ///
     /// # Errors
-    /// One text names all of them.
+    /// One message lists all of them.
     pub fn refuse(&self, violations: &[Violation]) -> Result<(), ApiError> {
         validate::refuse(violations).map_err(|error| {
             ApiError::new(self.invalid, validate::excerpt(error.message().to_owned()))
         })
     }
 
-    /// Returns the response of a success.
+    /// Encodes a success response.
     pub fn success(
         &self,
         operation: &Operation,
@@ -222,8 +222,8 @@ impl Model {
         }
     }
 
-    /// Returns the response of a failure in the protocol of a request. Clients of a service that spoke
-    /// the query protocol first may ask for its status.
+    /// Encodes an error response in the request's protocol. Clients of a service that originally
+    /// used the query protocol may ask for that protocol's status.
     pub fn refusal(&self, parts: &Parts, error: &ApiError, request_id: &str) -> Response<Bytes> {
         let mut response = self.spoken(parts).failure(error, request_id);
         let mode = parts.headers.get("x-amzn-query-mode");
@@ -233,7 +233,7 @@ impl Model {
         response
     }
 
-    /// Returns the response of a failure.
+    /// Encodes an error response.
     pub fn failure(&self, error: &ApiError, request_id: &str) -> Response<Bytes> {
         match self.protocol {
             Protocol::Cbor { .. } => rpc_cbor::encode_error(self, error, request_id),

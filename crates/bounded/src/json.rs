@@ -24,7 +24,7 @@ pub const STRING_BYTES: usize = 32;
 
 /// A text of this length cannot reach the limit, so it is not scanned.
 const UNSCANNED_MAX_BYTES: usize = 64 << 10;
-/// The levels that the scan keeps apart. serde_json builds no deeper values.
+/// The number of nesting levels that the scan tracks. serde_json builds no deeper values.
 const LEVELS_MAX: usize = 128;
 
 /// Parses a document like `serde_json::from_slice`.
@@ -116,7 +116,7 @@ pub fn parsed_size(text: &[u8]) -> usize {
     size
 }
 
-/// Returns the bytes before the closing quotation mark, or all bytes if there is none.
+/// Returns the number of bytes before the closing quotation mark, or all bytes if there is none.
 fn string_length(text: &[u8]) -> usize {
     let mut at = 0;
     while let Some(found) = text
@@ -165,7 +165,7 @@ pub fn size_of(value: &Value) -> usize {
     }
 }
 
-/// Returns the levels of collections in a value.
+/// Returns the nesting depth of a value.
 #[must_use]
 pub fn depth_of(value: &Value) -> usize {
     match value {

@@ -18,8 +18,8 @@ pub mod yaml;
 
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
-/// Returns the most bytes that the parsed form of an input of `input_bytes` may take. The rest of a
-/// request's memory is for the input itself and for the response.
+/// Returns the maximum number of bytes that the parsed form of an input of `input_bytes` may use.
+/// The rest of a request's memory is for the input itself and for the response.
 #[must_use]
 pub const fn memory_limit(input_bytes: usize) -> usize {
     input_bytes.saturating_mul(5).saturating_add(12 << 20)

@@ -13,14 +13,16 @@ const COMPILED_MAX_BYTES: usize = 1 << 20;
 const CACHE_MAX_BYTES: usize = 256 << 10;
 /// The deepest nesting of groups and repetitions. The compiler recurses, with up to 12 KB of stack a level.
 const DEPTH_MAX: u32 = 64;
-/// The most Unicode classes of a pattern. The parser builds a table of kilobytes for each.
+/// The maximum number of Unicode classes in a pattern. The parser builds a table of kilobytes for
+/// each.
 const UNICODE_CLASSES_MAX: usize = 64;
-/// The most classes of a case-insensitive pattern with ranges beyond ASCII. The parser folds each
-/// character of a range, which takes milliseconds. Each operand of a set operation is a class.
+/// The maximum number of classes in a case-insensitive pattern with ranges beyond ASCII. The parser
+/// folds each character of a range, which takes milliseconds. Each operand of a set operation is a
+/// class.
 const FOLDED_CLASSES_MAX: usize = 16;
 /// The largest product of positions and capture groups, which is the size of a search's tables.
 const SLOTS_MAX: usize = 100_000;
-/// The most steps of one search. A step takes up to 20 ns.
+/// The maximum number of steps in one search. A step takes up to 20 ns.
 pub const WORK_MAX: usize = 32_000_000;
 
 /// A compiled pattern. As in Java and RE2, the classes `\d`, `\s` and `\w` are ASCII.
@@ -65,7 +67,7 @@ impl Regex {
         })
     }
 
-    /// Returns the most steps of one search in a text of this length.
+    /// Returns the maximum number of steps of one search in a text of this length.
     #[must_use]
     pub fn work(&self, text_bytes: usize) -> usize {
         self.weight.saturating_mul(text_bytes.saturating_add(1))
@@ -101,7 +103,7 @@ impl Regex {
         self.searcher(text).ok()?.captures(text)
     }
 
-    /// Returns the names of the groups, from the whole match on.
+    /// Returns the names of the groups, starting with the whole match.
     pub fn capture_names(&self) -> impl Iterator<Item = Option<&str>> {
         self.compiled.capture_names()
     }
@@ -146,7 +148,7 @@ fn positions(tree: &Hir) -> usize {
     }
 }
 
-/// Whether an unbounded repetition is in a part that a match can do without.
+/// Whether an unbounded repetition is in an optional part of the pattern.
 fn has_optional_loop(tree: &Hir, is_optional: bool) -> bool {
     match tree.kind() {
         HirKind::Empty | HirKind::Look(_) | HirKind::Class(_) | HirKind::Literal(_) => false,

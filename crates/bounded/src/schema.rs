@@ -12,13 +12,14 @@ use serde_json::{Map, Value};
 use crate::java::JavaRegex;
 use crate::{Allowance, LimitExceeded, json};
 
-/// The most levels of a schema with its references, and of a validation.
+/// The maximum depth of a schema including its references, and of a validation.
 const DEPTH_MAX: usize = 200;
-/// The most steps of a validation. A step takes about 100 ns, in the dry run and the real one.
+/// The maximum number of steps in a validation. A step takes about 100 ns, in the dry run and the
+/// real one.
 const WORK_MAX: usize = 4_000_000;
 /// Bytes, or steps of a regular expression, that count as one step.
 const STEP_BYTES: usize = 16;
-/// The most patterns of a schema, and the most positions of all of them.
+/// The maximum number of patterns in a schema, and of their positions in total.
 const PATTERNS_MAX: usize = 256;
 const POSITIONS_MAX: usize = 20_000;
 
@@ -153,14 +154,14 @@ fn resolve<'s>(root: &'s Value, reference: &str) -> Result<&'s Value, LimitExcee
 /// A walk over all subschemas that the root reaches.
 struct Survey<'s> {
     root: &'s Value,
-    /// The levels below each reference. A reference in progress has none, which ends a cycle.
+    /// The depth below each reference. A reference in progress has none, which breaks cycles.
     heights: BTreeMap<&'s str, usize>,
     patterns: BTreeMap<String, Arc<JavaRegex>>,
     work: Allowance,
 }
 
 impl<'s> Survey<'s> {
-    /// Returns the levels of a subschema.
+    /// Returns the depth of a subschema.
     fn height(&mut self, schema: &'s Value, depth: usize) -> Result<usize, LimitExceeded> {
         self.work.spend(16)?;
         let mut below: Vec<&Value> = Vec::new();

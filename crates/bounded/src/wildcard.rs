@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 /// A part of a pattern. Each caller has its own syntax for them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Token<'a> {
-    /// Any text, also the empty one.
+    /// Any text, including the empty string.
     Any,
     /// Any one character.
     One,

@@ -7,11 +7,11 @@ use serde_json::{Map, Number, Value};
 
 use crate::{Allowance, LimitExceeded, json, memory_limit};
 
-/// The most bytes of the copies for anchors and aliases.
+/// The maximum total bytes copied for anchors and aliases.
 const COPIES_MAX_BYTES: usize = 4 << 20;
 const DEPTH_MAX: usize = 100;
 const KEY_MAX_BYTES: usize = 1_024;
-/// The most keys whose lines are kept, and their deepest level.
+/// The maximum number of keys whose line numbers are recorded, and their maximum depth.
 const LINES_MAX: usize = 10_000;
 const LINES_DEPTH: usize = 3;
 const LINES_PATH_MAX_BYTES: usize = 512;
@@ -24,8 +24,8 @@ const TOO_DEEP: &str = "The template is nested too deeply.";
 /// The rules in which the kinds of documents differ.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Dialect {
-    /// `!Ref X` is `{Ref: X}`. A number whose form would be lost stays a string, such as `1.10`.
-    /// The last of two equal keys counts.
+    /// `!Ref X` is `{Ref: X}`. A number whose form would be lost stays a string, such as `1.10`. Of
+    /// two equal keys, the last wins.
     CloudFormation,
     /// Tags are ignored, and duplicate keys are rejected. The targets of `$ref` count as copies,
     /// because an import copies them.
@@ -41,7 +41,7 @@ pub struct Tree {
 }
 
 impl Tree {
-    /// Returns the line of a key, from 1.
+    /// Returns the 1-based line number of a key.
     #[must_use]
     pub fn line(&self, path: &str) -> Option<usize> {
         self.lines.get(path).copied()
@@ -51,7 +51,7 @@ impl Tree {
 /// Parses the first document of a text.
 ///
 /// # Errors
-/// The text is malformed or exceeds a limit. The message is in CloudFormation's words.
+/// The text is malformed or exceeds a limit. The message uses CloudFormation's wording.
 pub fn parse(text: &str, dialect: Dialect) -> Result<Tree, String> {
     let tree = parse_text(text.strip_prefix('\u{feff}').unwrap_or(text), dialect)?;
     if dialect == Dialect::OpenApi {

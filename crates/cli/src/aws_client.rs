@@ -1,4 +1,4 @@
-//! Signed requests of commands to a gateway's AWS APIs.
+//! Signed requests from CLI commands to a gateway's AWS APIs.
 
 use std::time::Duration;
 

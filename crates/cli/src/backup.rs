@@ -29,7 +29,7 @@ use crate::up;
 /// The longest silence of a controller before the backup fails. The controller may read a blob from
 /// another controller in this time.
 const SILENCE: Duration = Duration::from_secs(60);
-/// The longest wait for a controller's answer about the leader.
+/// The longest wait for a controller's response about the leader.
 const ASK_DEADLINE: Duration = Duration::from_secs(3);
 /// The time between two lines of progress.
 const TELL_EVERY_MS: u64 = 2_000;
@@ -55,13 +55,13 @@ pub(crate) async fn run(args: BackupArgs) -> anyhow::Result<()> {
         // An incomplete backup must not stay on the disk.
         let _ = std::fs::remove_file(&temporary);
     }
-    // Shells use this exit code for the end by a signal.
+    // Shells use this exit code for termination by a signal.
     let outcome = outcome.unwrap_or_else(|signal| std::process::exit(128 + signal));
     println!("{}: {}\n{KEYS_ADVICE}", file.display(), summary(&outcome?));
     Ok(())
 }
 
-/// Returns a future for each signal that ends this process. The result of the future is the
+/// Returns a future for each signal that terminates this process. The result of the future is the
 /// signal's number. Signals that the process ignores since its start, as with `nohup`, are left
 /// out.
 fn ending_signals() -> anyhow::Result<FuturesUnordered<impl Future<Output = i32>>> {
@@ -97,7 +97,7 @@ const KEYS_ADVICE: &str = "\
 keep credentials.json of `hearth up`, or HEARTH_SESSION_KEY and the root credentials, in another place: they are not in the file, and \
 the backup cannot be restored without them";
 
-/// Returns the content of a backup in one line.
+/// Returns a summary of a backup in one line.
 fn summary(manifest: &Manifest) -> String {
     format!(
         "backup of cluster {} as of index {}: {} functions, {} blobs, every digest is right",
@@ -219,8 +219,8 @@ async fn leader(at: &MembersArgs) -> anyhow::Result<(String, members::Channel)> 
                 data_dir: at.data_dir.clone(),
                 tls_dir: at.tls_dir.clone(),
             };
-            // The leader need not be reachable from here: any controller can answer, except for a
-            // shared store.
+            // The leader need not be reachable from here: any controller can serve the backup,
+            // except for a shared store.
             Ok(members::find(&at).await.unwrap_or((addr, channel)))
         }
         Some(_) | None => Ok((addr, channel)),
@@ -283,7 +283,7 @@ pub(crate) async fn restore(args: RestoreArgs) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Refuses an address that other machines cannot connect to. The address is stored in the cluster.
+/// Rejects an address that other machines cannot connect to. The address is stored in the cluster.
 /// Controllers that join later know this controller only by that address, even if its options name
 /// another one by then.
 fn check_addr(addr: &str) -> anyhow::Result<()> {
@@ -309,8 +309,8 @@ fn only_account(restored: &Restored) -> Option<String> {
     }
 }
 
-/// The advice about the key of the backup, for controllers that `hearth up` does not
-/// run. `session_key` of the node crate makes the key.
+/// The advice about the key of the backup, for controllers that `hearth up` does not run.
+/// `session_key` of the node crate derives the key.
 const SESSION_KEY_ADVICE: &str = "\
 the controller decrypts the backup with the old cluster's HEARTH_SESSION_KEY: have it in the environment of the controller.
 `hearth up` makes it of the secret_access_key in credentials.json; with that as SECRET:
@@ -355,7 +355,7 @@ fn advice(args: &RestoreArgs, data_dir: &Path, new: &NewCluster, restored: &Rest
     text
 }
 
-/// Returns the file of the restored controller.
+/// Returns the configuration file of the restored controller.
 fn controller_toml(data_dir: &Path, new: &NewCluster, cluster_id: &str, region: &str) -> String {
     let (id, addr, dir) = (new.node_id, &new.addr, data_dir.display());
     format!(

@@ -38,7 +38,7 @@ pub(crate) struct Cli {
 // nodes.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Start a whole cluster on this machine.
+    /// Start a complete cluster on this machine.
     Up(UpArgs),
     /// Install, list, export or import runtimes, such as python3.11.
     Runtime {
@@ -58,7 +58,7 @@ pub(crate) enum Command {
     Usage(UsageArgs),
     /// List all nodes of a cluster, with their state and load.
     Nodes(NodesArgs),
-    /// Show asynchronous invocations and other messages of the log, and start failed ones again.
+    /// Show asynchronous invocations and other messages in the log, and retry failed ones.
     Events {
         #[command(subcommand)]
         command: EventsCommand,
@@ -95,7 +95,7 @@ pub(crate) enum Command {
     Controller(RoleArgs),
     /// Run a worker: it runs functions in sandboxes.
     Worker(RoleArgs),
-    /// Run a gateway: it answers clients of the AWS APIs and of gRPC.
+    /// Run a gateway: it serves the AWS APIs and gRPC.
     Gateway(RoleArgs),
     /// Create the Secrets of a cluster on Kubernetes, unless they exist. A Job of the chart runs
     /// this.
@@ -120,7 +120,8 @@ pub(crate) struct RoleArgs {
     /// Print a commented sample file with every option and its default.
     #[arg(long)]
     pub(crate) sample: bool,
-    /// End when standard input does: ties the process to the supervisor that holds the other end.
+    /// Exit when standard input closes. This ties the process to the supervisor that holds the
+    /// other end.
     #[arg(long, hide = true)]
     pub(crate) tied: bool,
 }
@@ -167,16 +168,17 @@ pub(crate) struct InstallArgs {
     /// Keep the pack of an earlier release if a new one cannot be built.
     #[arg(long)]
     pub(crate) keep_old: bool,
-    /// Build installed runtimes again, with the newest packages of Debian, or the newest image of
-    /// its tag. This brings them security fixes.
+    /// Rebuild installed runtimes, with the newest Debian packages, or the newest image of its tag.
+    /// This applies security fixes.
     #[arg(long, conflicts_with = "keep_old")]
     pub(crate) again: bool,
-    /// Make the runtime from a base image of AWS Lambda, such as
+    /// Build the runtime from a base image of AWS Lambda, such as
     /// `public.ecr.aws/lambda/python:3.12`.
     #[arg(long)]
     pub(crate) image: Option<Reference>,
-    /// Options of a worker, or those given to `hearth up`, with `[registries]`: mirrors, credentials
-    /// and CAs for images. [default: registries are asked over HTTPS, without credentials]
+    /// Options of a worker, or those given to `hearth up`, with `[registries]`: mirrors,
+    /// credentials and CAs for images. [default: registries are accessed over HTTPS, without
+    /// credentials]
     #[arg(long, value_name = "FILE")]
     pub(crate) registries: Option<PathBuf>,
     /// Directory of the runtimes.
@@ -218,8 +220,8 @@ pub(crate) struct MembersArgs {
     /// Data directory of a cluster that `hearth up` started.
     #[arg(long, default_value = "/var/lib/hearth/cluster")]
     pub(crate) data_dir: PathBuf,
-    /// Directory of the operator's certificate (`hearth ca issue --role operator`). [default: made
-    /// from the CA in --data-dir]
+    /// Directory of the operator's certificate (`hearth ca issue --role operator`). [default:
+    /// issued from the CA in --data-dir]
     #[arg(long)]
     pub(crate) tls_dir: Option<PathBuf>,
 }
@@ -227,31 +229,31 @@ pub(crate) struct MembersArgs {
 /// Filter of events.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct EventSelection {
-    /// Events of this account only.
+    /// Only events of this account.
     #[arg(long)]
     pub(crate) account: Option<String>,
-    /// Events of this function only.
+    /// Only events of this function.
     #[arg(long)]
     pub(crate) function: Option<String>,
-    /// Messages that this service owes only: `events` is EventBridge.
+    /// Only messages that this service delivers: `events` is EventBridge.
     #[arg(long, conflicts_with = "function", value_parser = crate::events::SERVICES)]
     pub(crate) service: Option<String>,
-    /// Messages of this queue only. Only `list` has the option.
+    /// Only messages of this queue. Only `list` has this option.
     #[arg(skip)]
     pub(crate) queue: Option<String>,
 }
 
 #[derive(Clone, Debug, Subcommand)]
 pub(crate) enum EventsCommand {
-    /// List events that wait, run, have failed or have succeeded lately, the oldest first.
+    /// List waiting, running, failed and recently succeeded events, oldest first.
     List {
         #[command(flatten)]
         selection: EventSelection,
-        /// Messages of this queue only, such as its dead letters. Without this option, no messages of
-        /// queues are listed.
+        /// Only messages of this queue, such as its dead letters. Without this option, queue
+        /// messages are not listed.
         #[arg(long, conflicts_with_all = ["function", "service"])]
         queue: Option<String>,
-        /// Failed events only. `redrive` runs them again.
+        /// Only failed events. `redrive` retries them.
         #[arg(long)]
         failed: bool,
         /// Maximum number of events.
@@ -263,9 +265,9 @@ pub(crate) enum EventsCommand {
         #[command(flatten)]
         at: MembersArgs,
     },
-    /// Show where one event came from, its attempts, and its end.
+    /// Show where one event came from, its attempts, and its outcome.
     Show {
-        /// Request id in the answer to the invocation, or another id of `list`.
+        /// Request id from the invocation's response, or any other id that `list` shows.
         request_id: String,
         /// Print JSON.
         #[arg(long)]
@@ -295,7 +297,7 @@ pub(crate) enum TokenCommand {
         /// Id of the node. An id that was used before needs this. [default: any new id]
         #[arg(long)]
         id: Option<u64>,
-        /// Life of the token.
+        /// Lifetime of the token.
         #[arg(long, default_value = "1h")]
         ttl: HumanDuration,
         #[command(flatten)]
@@ -332,7 +334,7 @@ pub(crate) enum CaCommand {
         /// Directory for the new files.
         #[arg(long)]
         out: PathBuf,
-        /// Life of the certificate.
+        /// Lifetime of the certificate.
         #[arg(long, default_value = "30d")]
         life: HumanDuration,
     },
@@ -344,20 +346,20 @@ pub(crate) enum CaCommand {
         /// Id of the cluster.
         #[arg(long)]
         cluster_id: String,
-        /// begin: nodes trust a second CA. switch: the second CA signs. finish: nodes trust it
-        /// alone.
+        /// begin: nodes trust a second CA. switch: the second CA signs. finish: nodes trust only
+        /// the second CA.
         step: RotateStep,
     },
 }
 
-/// A step of the replacement of a CA.
+/// A step of a CA rotation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum RotateStep {
-    /// Make a second CA, trusted beside the first.
+    /// Create a second CA, trusted alongside the first.
     Begin,
-    /// Sign with the second.
+    /// Sign with the second CA.
     Switch,
-    /// Trust the second alone.
+    /// Trust only the second CA.
     Finish,
 }
 
@@ -394,8 +396,8 @@ pub(crate) struct RestoreArgs {
     #[arg(long)]
     pub(crate) dry_run: bool,
     /// Keep the old cluster's id, after a disaster: its workers and gateways can be used again once
-    /// they are restarted. None of its controllers must ever run again. [default: a new id, which
-    /// keeps the two apart]
+    /// they are restarted. Its controllers must never run again. [default: a new id, which keeps
+    /// the two apart]
     #[arg(long)]
     pub(crate) same_cluster: bool,
     /// HOST:PORT where other controllers will reach the restored one, which `hearth controller`
@@ -433,11 +435,11 @@ pub(crate) struct DrainArgs {
     /// Put the node back into service.
     #[arg(long)]
     pub(crate) undo: bool,
-    /// Wait until a controller or worker has no work left. For a gateway, look at its /metrics
+    /// Wait until a controller or worker has no work left. For a gateway, check its /metrics
     /// instead.
     #[arg(long, conflicts_with = "undo")]
     pub(crate) wait: bool,
-    /// Longest wait, seconds. A function runs for 900 seconds at most.
+    /// Maximum time to wait, in seconds. A function runs for 900 seconds at most.
     #[arg(long, default_value_t = 930)]
     pub(crate) timeout_s: u64,
     #[command(flatten)]

@@ -1,5 +1,5 @@
 //! The root credentials of a cluster on one machine. They come from the environment. Otherwise they
-//! are made once and stored.
+//! are generated once and stored.
 
 use std::path::Path;
 
@@ -14,26 +14,26 @@ pub(crate) const ACCESS_KEY_VAR: &str = "HEARTH_ACCESS_KEY_ID";
 /// The environment variable with the secret.
 pub(crate) const SECRET_VAR: &str = "HEARTH_SECRET_ACCESS_KEY";
 
-/// The environment variable with the key that seals session tokens.
+/// The environment variable with the key that encrypts session tokens.
 const SESSION_KEY_VAR: &str = "HEARTH_SESSION_KEY";
 /// The environment variable with the key that `hearth up` derives from the root credentials, for
 /// the nodes that it starts.
 pub(crate) const DERIVED_KEY_VAR: &str = "HEARTH_DERIVED_SESSION_KEY";
 
-/// Returns the key that `hearth up` has made for this process. It is empty if `hearth up` did not
-/// start the process.
+/// Returns the key that `hearth up` has derived for this process. It is empty if `hearth up` did
+/// not start the process.
 pub(crate) fn derived_key() -> Secret {
     Secret(std::env::var(DERIVED_KEY_VAR).unwrap_or_default())
 }
 
-/// Chooses the key of sessions: that of the options, then that of the environment, then `derived`.
-/// If another key than `derived` is chosen, `derived` is returned, because some stored texts may
-/// still need it.
+/// Chooses the session key: from the options, else from the environment, else `derived`. If a key
+/// other than `derived` is chosen, `derived` is returned, because some stored ciphertexts may still
+/// need it.
 pub(crate) fn settle_session_key(key: &mut Secret, derived: &Secret) -> Option<Secret> {
     if key.0.is_empty() {
         key.0 = std::env::var(SESSION_KEY_VAR).unwrap_or_default();
     }
-    // Compose files and systemd units set a variable without a value to an empty text.
+    // Compose files and systemd units set a variable without a value to an empty string.
     if key.0.is_empty() {
         key.clone_from(derived);
     }
@@ -70,7 +70,7 @@ pub(crate) fn from_env() -> anyhow::Result<Option<Credentials>> {
 }
 
 /// Returns the key pair from the environment, or else from `file`. If there is none, a new pair is
-/// made and written to `file`.
+/// generated and written to `file`.
 pub(crate) fn load_or_create(file: &Path, seams: &Seams) -> anyhow::Result<Credentials> {
     if let Some(credentials) = from_env()? {
         return Ok(credentials);
@@ -96,7 +96,7 @@ pub(crate) fn stored(file: &Path) -> Option<Credentials> {
     serde_json::from_slice(&bytes).ok()
 }
 
-/// Makes a key pair with the lengths of AWS's: 20 and 40 characters.
+/// Generates a key pair with the lengths of AWS's: 20 and 40 characters.
 pub(crate) fn generate(seams: &Seams) -> Credentials {
     const BASE32: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZ234567";
     Credentials {

@@ -1,5 +1,5 @@
 //! `hearth events`: shows the messages in the log, such as event invocations and deliveries, and
-//! starts failed ones again.
+//! retries failed ones.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -20,12 +20,12 @@ mod entry;
 
 use entry::Entry;
 
-/// The longest wait for an answer of the controllers. A leader may have to be elected first.
+/// The longest wait for a response from the controllers. A leader may have to be elected first.
 const DEADLINE: Duration = Duration::from_secs(8);
-/// The most events that one request runs again.
+/// The maximum number of events that one request redrives.
 const REDRIVEN: u32 = 1_000;
 
-/// The services that owe messages, by their names in commands.
+/// The services that deliver messages, by their names in commands.
 pub(crate) const SERVICES: [&str; 9] = [
     "lambda",
     "sns",
@@ -123,7 +123,7 @@ async fn redrive_all(log: &mut Log, selection: &EventSelection) -> anyhow::Resul
     }
 }
 
-/// The message log, with the controller that answers the requests.
+/// A client of the message log, with the controller that serves the requests.
 struct Log {
     addr: String,
     client: MessageLogClient<ClusterChannel>,

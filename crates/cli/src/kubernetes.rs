@@ -138,7 +138,7 @@ fn secrets_url(host: &str, port: &str, namespace: &str) -> String {
     format!("https://{host}:{port}/api/v1/namespaces/{namespace}/secrets")
 }
 
-/// Returns the API server's reason for a refusal: the `message` of a `Status`.
+/// Returns the API server's reason for a rejection: the `message` of a `Status`.
 fn reason(body: &str) -> String {
     let status: Option<Value> = serde_json::from_str(body).ok();
     let message = status.and_then(|status| Some(status.get("message")?.as_str()?.to_owned()));

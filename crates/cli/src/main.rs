@@ -47,7 +47,7 @@ fn main() -> ExitCode {
     };
     let outcome = runtime.block_on(run(command));
     runtime.shutdown_timeout(std::time::Duration::from_secs(2));
-    // Tasks may have logged after the end of the role.
+    // Tasks may have logged after the role has stopped.
     hearth_node::telemetry::flush_log();
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
@@ -57,7 +57,7 @@ fn main() -> ExitCode {
 
 /// Lets glibc keep up to 32 MiB of freed memory in each arena, so that the next large payload needs
 /// no new pages. glibc keeps twice the size of the largest block that was freed (mallopt(3),
-/// `M_MMAP_THRESHOLD`). Payloads of 6 MB cost a fifth less CPU time so.
+/// `M_MMAP_THRESHOLD`). This saves a fifth of the CPU time for 6 MB payloads.
 fn keep_freed_memory() {
     drop(std::hint::black_box(Vec::<u8>::with_capacity(16 << 20)));
 }

@@ -1,5 +1,5 @@
 //! `hearth controllers`: lists, adds and removes controllers of the cluster. The controllers
-//! themselves carry out the steps of a change.
+//! themselves perform the steps of a change.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -19,13 +19,13 @@ pub(crate) type Channel = ClusterChannel;
 
 /// The longest wait for a controller's list of the members.
 const ASK_DEADLINE: Duration = Duration::from_secs(3);
-/// The longest time for a removal. It waits for copies of code, so this is longer than the
-/// controllers' own limit.
+/// The timeout of a removal. It waits for copies of code, so this is longer than the controllers'
+/// own limit.
 const REMOVE_DEADLINE: Duration = Duration::from_secs(130);
-/// The longest time for one request to add a controller. The answer normally comes sooner, and
-/// names the data that the controller still lacks.
+/// The timeout of one request to add a controller. The response normally comes sooner, and names
+/// the data that the controller still lacks.
 const ADD_DEADLINE: Duration = Duration::from_secs(45);
-/// The longest time for all requests to add a controller. The new controller gets the log and the
+/// The total timeout of all requests to add a controller. The new controller gets the log and the
 /// code of all functions.
 const ADD_LIMIT: Duration = Duration::from_secs(600);
 /// The pause between two requests to add a controller.
@@ -82,8 +82,8 @@ async fn add(
                         done => return answered(&addr, done),
                     }
                 }
-                // Controllers may be restarted in the meantime, but one of them must answer at the
-                // start.
+                // Controllers may be restarted in the meantime, but one of them must respond
+                // initially.
                 Err(error) if shown.is_empty() => return Err(error),
                 Err(error) => error.to_string(),
             };
@@ -128,8 +128,8 @@ fn may_pass(code: Code) -> bool {
     }
 }
 
-/// Returns the first controller that answers. It forwards requests to the leader if only the leader
-/// can handle them.
+/// Returns the first controller that responds. It forwards requests to the leader if only the
+/// leader can handle them.
 pub(crate) async fn find(at: &MembersArgs) -> anyhow::Result<(String, ClusterChannel)> {
     let (identity, addrs) = known(at)?;
     let net = operator::net(at.tls_dir.as_deref(), &at.data_dir)?;

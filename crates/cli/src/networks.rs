@@ -19,7 +19,7 @@ use crate::members::find;
 use crate::nodes::execute;
 use crate::show;
 
-/// The transactions that are tried while other writers change the same VPC.
+/// The maximum number of transaction attempts while other writers change the same VPC.
 const ATTEMPTS: usize = 10;
 
 const EXAMPLE: &str = "\
@@ -29,12 +29,12 @@ Example:
 
 #[derive(Clone, Debug, Subcommand)]
 pub(crate) enum NetworksCommand {
-    /// List the networks, with the ids that functions name.
+    /// List the networks, with the ids that functions refer to.
     List(Owner),
-    /// Make a network of the workers a subnet.
+    /// Register one of the workers' networks as a subnet.
     #[command(after_help = EXAMPLE)]
     Add(Box<AddArgs>),
-    /// Remove a network that no function names.
+    /// Remove a network that no function uses.
     Remove {
         /// Its name, or the id of its subnet.
         name: String,
@@ -66,7 +66,7 @@ pub(crate) struct AddArgs {
     /// The addresses for functions. No other host and no DHCP server may use them.
     #[arg(long, value_name = "FIRST-LAST")]
     addresses: AddressRange,
-    /// The router to all other networks. [default: functions reach this network alone]
+    /// The router to all other networks. [default: functions reach only this network]
     #[arg(long)]
     gateway: Option<Ipv4Addr>,
     /// A route to one other network. May be repeated.
@@ -78,13 +78,13 @@ pub(crate) struct AddArgs {
     /// The name of the VPC. Subnets of one VPC share security groups. [default: NAME]
     #[arg(long)]
     vpc: Option<String>,
-    /// The id of a new VPC, if templates name one already. [default: a random one]
+    /// The id of a new VPC, if templates already refer to one. [default: a random one]
     #[arg(long)]
     vpc_id: Option<String>,
-    /// The id of the subnet, if templates name one already. [default: a random one]
+    /// The id of the subnet, if templates already refer to one. [default: a random one]
     #[arg(long)]
     subnet_id: Option<String>,
-    /// The availability zone that the subnet shows: a, b or c.
+    /// The availability zone that the subnet reports: a, b or c.
     #[arg(long, default_value = "a")]
     zone: char,
     #[command(flatten)]
@@ -152,7 +152,7 @@ async fn read(channel: &ClusterChannel, account: &AccountId) -> anyhow::Result<N
     Ok(Networks { account, documents })
 }
 
-/// Makes a change, and returns the networks after it.
+/// Applies a change, and returns the resulting networks.
 async fn change(
     owner: &Owner,
     plan: impl Fn(&Networks) -> Result<Transaction, DefinitionError>,

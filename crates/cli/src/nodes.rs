@@ -1,5 +1,5 @@
-//! `hearth nodes`, `hearth drain` and `hearth forget`: the list of a cluster's nodes, and the
-//! operator's orders for one of them.
+//! `hearth nodes`, `hearth drain` and `hearth forget`: list a cluster's nodes, and drain or forget
+//! one of them.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use crate::cli::{DrainArgs, ForgetArgs, MembersArgs, NodesArgs};
 use crate::members::find;
 use crate::show;
 
-/// The longest wait for an answer of the controllers. A leader may have to be elected first.
+/// The longest wait for a response from the controllers. A leader may have to be elected first.
 const DEADLINE: Duration = Duration::from_secs(8);
 /// The time between two checks of a drain.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
@@ -82,7 +82,7 @@ pub(crate) async fn drain(args: DrainArgs) -> anyhow::Result<()> {
 
 /// Waits until the node has no work left: a worker has no invocations and no sandboxes, and a
 /// controller is not the leader. For a gateway the number of its clients is not known here. Its
-/// `/metrics` have it.
+/// `/metrics` report it.
 async fn wait(
     node: &NodeSummary,
     limit: Duration,
@@ -124,19 +124,19 @@ fn drained(node: &NodeSummary) -> String {
     }
 }
 
-/// The remaining work of a node that drains.
+/// The remaining work of a draining node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Left {
     Nothing,
     Work,
-    /// The node is silent. It may have ended, or it may still run functions while no controller can
-    /// reach it.
+    /// The node is silent. It may have exited, or it may still run functions while no controller
+    /// can reach it.
     Unknown,
 }
 
 /// Returns the remaining work of a node. The work of a worker is known only after the worker has
-/// reported to the leader. A new leader may not have got that report yet. A forgotten node has no
-/// work.
+/// reported to the leader. A new leader may not have received that report yet. A forgotten node has
+/// no work.
 fn left_of(node: &NodeSummary, applied: u64, summary: &ClusterSummary) -> Left {
     // A controller that has just started may not know the leader. It may not know the node either,
     // until it has applied as many records as `applied`.
@@ -211,7 +211,7 @@ fn one(summary: &ClusterSummary, id: u64, role: Option<&str>) -> anyhow::Result<
     }
 }
 
-/// Returns a table for people. Programs use `--json`.
+/// Returns a human-readable table. Programs use `--json`.
 fn table(summary: &ClusterSummary) -> String {
     let mut nodes: Vec<&NodeSummary> = summary.nodes.iter().collect();
     nodes.sort_by_key(|node| (node.role.clone(), node.id));

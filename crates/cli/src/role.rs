@@ -1,5 +1,5 @@
-//! The run of one role in this process. It starts from its TOML file and ends with SIGTERM, with
-//! Ctrl-C or with its supervisor.
+//! Runs one role in this process. It starts from its TOML file and exits on SIGTERM, on Ctrl-C, or
+//! when its supervisor exits.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -31,10 +31,11 @@ use crate::{credentials, sealed_keys};
 
 /// The distance between the uid ranges of two workers on one machine.
 const UID_STRIDE: u32 = 134_217_728;
-/// The most sandboxes of one worker. With this number the uid ranges of 30 workers fit below 2^32.
+/// The maximum number of sandboxes per worker. With this number the uid ranges of 30 workers fit
+/// below 2^32.
 const SANDBOXES_MAX: u32 = 2_048;
-/// The longest time in which a gateway looks for its own address. The names of the controllers are
-/// resolved for this.
+/// The timeout for a gateway to discover its own address. The names of the controllers are resolved
+/// for this.
 const OWN_ADDRESS_LIMIT: Duration = Duration::from_secs(2);
 
 pub(crate) async fn controller(args: RoleArgs) -> anyhow::Result<()> {
@@ -55,8 +56,8 @@ pub(crate) async fn controller(args: RoleArgs) -> anyhow::Result<()> {
     };
     info!(addr = %controller.addr, "the controller started");
     let outcome = tokio::select! {
-        // A fatal error is also reported as a failure, so it is checked first. An orderly end is
-        // not possible then.
+        // A fatal error is also reported as a failure, so it is checked first. A graceful shutdown
+        // is not possible then.
         biased;
         reason = controller.fatal() => {
             telemetry.shutdown().await;
@@ -64,8 +65,8 @@ pub(crate) async fn controller(args: RoleArgs) -> anyhow::Result<()> {
         }
         outcome = until_over(stop, keeper, controller.failed()) => outcome,
     };
-    // If all controllers end together, the leadership is not handed over: the new leader would end,
-    // too.
+    // If all controllers stop together, leadership is not transferred, because the new leader would
+    // stop too.
     let ended = match outcome {
         Ok(End::WithAll) => controller.shutdown_with_all().await,
         _ => controller.shutdown().await,
@@ -126,16 +127,17 @@ pub(crate) async fn gateway(args: RoleArgs) -> anyhow::Result<()> {
     outcome.map(drop)
 }
 
-/// The ways in which a node can be asked to end.
+/// The ways in which a node can be asked to stop.
 #[derive(Clone, Copy, Debug)]
 enum End {
-    /// SIGTERM: only this node ends.
+    /// SIGTERM: only this node stops.
     Alone,
-    /// SIGINT: the other nodes end, too. Ctrl-C sends it, and so does `hearth up` at its own end.
+    /// SIGINT: the other nodes stop, too. Ctrl-C sends it, and so does `hearth up` when it shuts
+    /// down.
     WithAll,
 }
 
-/// Returns the result of `starting`, or `None` if the signal to end (`stop`) comes first. The first
+/// Returns the result of `starting`, or `None` if the stop signal (`stop`) comes first. The first
 /// process of a container loses signals that it does not listen for. Such a node would accept work
 /// until it is killed.
 pub(crate) async fn unless_stopped<T>(
@@ -151,8 +153,8 @@ pub(crate) async fn unless_stopped<T>(
     }
 }
 
-/// Waits for the signal to end (`stop`), or for a failure. A failure gives an error, so that the
-/// supervisor of the process starts it again.
+/// Waits for the stop signal (`stop`), or for a failure. A failure gives an error, so that the
+/// supervisor of the process restarts it.
 async fn until_over(
     stop: impl Future<Output = End>,
     keeper: Option<Keeper>,
@@ -168,7 +170,7 @@ async fn until_over(
     }
 }
 
-/// Renews a node's certificate in time. Without a keeper it waits for ever.
+/// Renews a node's certificate in time. Without a renewer it waits for ever.
 pub(crate) async fn keep(keeper: Option<Keeper>) {
     match keeper {
         Some(keeper) => keeper.run().await,
@@ -176,7 +178,7 @@ pub(crate) async fn keep(keeper: Option<Keeper>) {
     }
 }
 
-/// Returns the keeper of a controller's certificate. The controller joins the cluster first if it
+/// Returns the renewer of a controller's certificate. The controller joins the cluster first if it
 /// has to.
 pub(crate) async fn keep_controller(
     options: &hearth_controller::Options,
@@ -203,7 +205,7 @@ pub(crate) async fn keep_controller(
     trust::prepare(&options.tls, me, seams).await
 }
 
-/// Returns the keeper of a worker's certificate, as [`keep_controller`] does for a controller.
+/// Returns the renewer of a worker's certificate, as [`keep_controller`] does for a controller.
 pub(crate) async fn keep_worker(
     options: &hearth_worker::Options,
     seams: &Seams,
@@ -224,8 +226,8 @@ pub(crate) async fn keep_worker(
     trust::prepare(&options.tls, me, seams).await
 }
 
-/// Returns the keeper of a gateway's certificate, as [`keep_controller`] does for a controller. The
-/// port for clients is left out, because nodes do not use it.
+/// Returns the renewer of a gateway's certificate, as [`keep_controller`] does for a controller.
+/// The port for clients is left out, because nodes do not use it.
 pub(crate) async fn keep_gateway(
     options: &hearth_gateway::Options,
     seams: &Seams,
@@ -383,8 +385,8 @@ pub(crate) async fn stop_signal_of_child() {
     stop_requested(true).await;
 }
 
-/// Waits for SIGTERM or Ctrl-C. If the supervisor has ended, the process ends at once. That counts
-/// as a crash.
+/// Waits for SIGTERM or Ctrl-C. If the supervisor has exited, the process exits immediately. That
+/// counts as a crash.
 async fn stop_requested(tied: bool) -> End {
     let (Ok(mut terminate), Ok(mut interrupt)) = (
         signal(SignalKind::terminate()),
@@ -406,8 +408,8 @@ async fn stop_requested(tied: bool) -> End {
     end
 }
 
-/// Waits for the end of the supervisor. Standard input is a pipe without data, and it ends when the
-/// supervisor does.
+/// Waits for the supervisor to exit. Standard input is a pipe without data, and it closes when the
+/// supervisor exits.
 async fn supervisor_ended() {
     if let Ok(input) = std::io::stdin().as_fd().try_clone_to_owned() {
         closed(input).await;
@@ -415,7 +417,7 @@ async fn supervisor_ended() {
 }
 
 /// Waits until the other end of a pipe is closed. No thread reads the pipe, because the runtime
-/// would wait for that thread at the end of the process.
+/// would wait for that thread when the process exits.
 async fn closed(pipe: OwnedFd) {
     let Ok(mut pipe) = pipe::Receiver::from_owned_fd(pipe) else {
         return;

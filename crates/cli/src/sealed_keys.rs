@@ -1,5 +1,5 @@
-//! The decryption of keys for environment variables. A key service (KMS) has sealed them, so that
-//! no file of options has them in clear text. They are opened once, before the controller starts.
+//! Decrypts the keys for environment variables. A key service (KMS) has encrypted them, so that no
+//! options file holds them in plaintext. They are decrypted once, before the controller starts.
 
 use anyhow::Context as _;
 use hearth_aws_client::{EndpointOptions, Kms};
@@ -9,7 +9,7 @@ use hearth_node::config::Secret;
 
 use crate::credentials::settle_session_key;
 
-/// The prefix of a sealed key. The rest is KMS's `CiphertextBlob`.
+/// The prefix of an encrypted key. The rest is KMS's `CiphertextBlob`.
 const SEALED: &str = "kms:";
 
 /// Completes a controller's keys from the environment and from the key service. `derived` is the key
@@ -24,7 +24,7 @@ pub(crate) async fn resolve(
     open(&mut options.environments, &options.region, seams).await
 }
 
-/// Replaces the sealed keys by the opened ones.
+/// Replaces the encrypted keys with the decrypted ones.
 async fn open(
     environments: &mut EnvironmentOptions,
     region: &str,

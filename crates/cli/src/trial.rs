@@ -1,4 +1,4 @@
-//! `hearth try`: makes a function, invokes it and deletes it. This shows whether a cluster works.
+//! `hearth try`: creates a function, invokes it and deletes it. This shows whether a cluster works.
 //!
 //! The command uses gRPC with a gateway, as any client may. `helm test` runs it in a pod, and `make
 //! test-k8s` runs it as load.
@@ -28,17 +28,18 @@ use crate::role;
 
 /// The number of clients that invoke at the same time.
 const CLIENTS: usize = 4;
-/// The longest wait for a sandbox and an answer.
+/// The longest wait for a sandbox and a response.
 const DEADLINE: Duration = Duration::from_secs(60);
 /// The longest time until a new function is active. A worker may have to prepare its code.
 const ACTIVE_WITHIN: Duration = Duration::from_secs(120);
 const LOOK_EVERY: Duration = Duration::from_millis(100);
-/// The most different errors that are printed.
+/// The maximum number of distinct errors that are printed.
 const ERRORS_SHOWN: usize = 10;
 /// The function's role on clusters that accept any. It does not exist.
 const UNCHECKED_ROLE: &str = "arn:aws:iam::000000000000:role/hearth-try";
 const TRUST_POLICY: &str = r#"{"Version":"2012-10-17","Statement":[{"Effect":"Allow","Principal":{"Service":"lambda.amazonaws.com"},"Action":"sts:AssumeRole"}]}"#;
-/// The most attempts to create the function. Another gateway may not know a new role yet.
+/// The maximum number of attempts to create the function. Another gateway may not know a new role
+/// yet.
 const CREATE_ATTEMPTS: usize = 50;
 const EVENT: &[u8] = br#"{"hearth":"try"}"#;
 
@@ -51,7 +52,7 @@ pub(crate) struct TryArgs {
     /// Runtime of the function: python, nodejs or ruby, in a version that is installed.
     #[arg(long, default_value = "python3.11")]
     runtime: String,
-    /// Invoke the function again and again for this time, or until Ctrl-C. [default: invoke once]
+    /// Invoke the function repeatedly for this duration, or until Ctrl-C. [default: invoke once]
     #[arg(long = "for", value_name = "TIME")]
     time: Option<HumanDuration>,
 }
@@ -226,7 +227,7 @@ impl Gateway {
         self.create(name, runtime, &role).await
     }
 
-    /// Makes the function and waits until it can be invoked.
+    /// Creates the function and waits until it can be invoked.
     async fn create(&self, name: &str, runtime: &str, role: &str) -> anyhow::Result<()> {
         let (handler, zip_file) = program(runtime)?;
         let request = pb::CreateFunctionRequest {
@@ -343,7 +344,7 @@ impl Outcome {
         self
     }
 
-    /// Returns the text for people and for scripts. The first line begins with both numbers.
+    /// Returns the text for people and for scripts. The first line starts with both numbers.
     fn text(&self) -> String {
         let failed: u64 = self.failed.values().sum();
         let mut text = format!("{} invocations, {failed} failed", self.done + failed);

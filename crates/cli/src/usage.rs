@@ -1,6 +1,6 @@
 //! `hearth usage`: shows the usage of a month and what it costs, as a table or as CSV.
 //!
-//! The command asks a gateway by the API of Cost Explorer, so it shows what other clients see.
+//! The command queries a gateway through the Cost Explorer API, so it shows what other clients see.
 
 mod focus;
 
@@ -19,7 +19,7 @@ use crate::{show, trial};
 
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct UsageArgs {
-    /// Month to show. [default: the present one]
+    /// Month to show. [default: the current one]
     #[arg(long, value_name = "YYYY-MM")]
     month: Option<String>,
     /// Show this function only.
@@ -45,7 +45,7 @@ struct Month {
 }
 
 impl Month {
-    /// Returns the month with a time, in seconds since 1970.
+    /// Returns the month that contains a time, given in seconds since 1970.
     fn of(at_s: u64) -> anyhow::Result<Self> {
         let start_s = month_of(at_s);
         // The 32nd day after the first is always in the next month.
@@ -88,16 +88,16 @@ struct Row {
     currency: String,
 }
 
-/// The answers of a gateway.
+/// The usage and cost data from a gateway's responses.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Bill {
     rows: Vec<Row>,
-    /// The tags of resources by ARN, and the facts about usage types by service and name.
+    /// The tags of resources by ARN, and the details of usage types by service and name.
     attributes: BTreeMap<String, BTreeMap<String, String>>,
     is_estimated: bool,
 }
 
-/// The way to Cost Explorer.
+/// A Cost Explorer client.
 struct Client(AwsClient);
 
 fn text(value: &Value) -> String {
@@ -119,7 +119,7 @@ fn type_key(service: &str, usage_type: &str) -> String {
 }
 
 impl Bill {
-    /// Adds the answer to a request that groups a service's usage by resource and usage type.
+    /// Adds the response to a request that groups a service's usage by resource and usage type.
     fn add(&mut self, service: &str, answer: &Value) {
         for result in list(&answer["ResultsByTime"]) {
             self.is_estimated |= result["Estimated"] == true;
@@ -151,7 +151,7 @@ impl Bill {
         }
     }
 
-    /// Returns a table for people.
+    /// Returns a human-readable table.
     fn table(&self) -> String {
         let mut text = format!(
             "{:<12}  {:<40}  {:<34}  {:>18}  {:<10}  {:>14}\n",
@@ -162,7 +162,7 @@ impl Bill {
         for row in &self.rows {
             let (account, resource) = named(&row.arn);
             total += row.cost;
-            // Writing to a text does not fail.
+            // Writing to a string does not fail.
             let _ = writeln!(
                 text,
                 "{account:<12}  {resource:<40}  {:<34}  {:>18}  {:<10}  {:>14}",
@@ -273,7 +273,7 @@ pub(crate) async fn run(args: UsageArgs) -> anyhow::Result<()> {
 mod tests {
     use super::*;
 
-    /// Returns the answer of a gateway about a function.
+    /// Returns the response of a gateway about a function.
     pub(super) fn bill() -> Bill {
         let arn = "arn:aws:lambda:eu-west-1:123456789012:function:f";
         let answer = json!({

@@ -34,7 +34,7 @@ impl<'a> Arn<'a> {
         })
     }
 
-    /// Splits a text that is compared part by part. If it is no ARN, all parts are empty.
+    /// Splits a string for part-by-part comparison. If it is not an ARN, all parts are empty.
     pub fn parts(text: &'a str) -> Self {
         Self::parse(text).unwrap_or_default()
     }

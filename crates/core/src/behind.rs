@@ -1,15 +1,15 @@
-//! Controllers that no longer get the log. They are cut off from the others, or were removed while
-//! they ran. Clients still reach them, but they get no changes. They say so to gateways and
-//! workers, which then follow another controller.
+//! Detects controllers that no longer receive the log because they are partitioned from the others
+//! or were removed while running. Clients can still reach them, but their state is stale. They
+//! report this to gateways and workers, which then switch to another controller.
 
 use crate::ids::MonotonicMs;
 
-/// The time without the whole log after which a controller says that it is behind, milliseconds.
-/// The time is longer than an election.
+/// How long a controller may lack the full log before it reports that it is behind, in
+/// milliseconds. Longer than an election.
 const BEHIND_AFTER_MS: u64 = 5_000;
 
-/// The shortest time between two changes of controller for this reason, milliseconds. Without a
-/// majority all controllers are behind, and each new one sends a gateway the whole catalog.
+/// The minimum time between two controller switches for this reason, in milliseconds. Without a
+/// majority all controllers are behind, and each new one sends the gateway the whole catalog.
 const LEAVE_EVERY_MS: u64 = 30_000;
 
 /// Whether a controller is behind. `caught_up_at` is the last time when the controller had the
@@ -18,13 +18,13 @@ pub fn is_behind(caught_up_at: MonotonicMs, now: MonotonicMs) -> bool {
     now.since(caught_up_at) > BEHIND_AFTER_MS
 }
 
-/// The time when a reader last left a controller that was behind.
+/// When a reader last switched away from a controller that was behind.
 #[derive(Debug, Default)]
 pub struct Leaving(Option<MonotonicMs>);
 
 impl Leaving {
-    /// Whether the reader should go to the next controller. `is_behind` is the present controller's
-    /// own report.
+    /// Whether the reader should switch to the next controller. `is_behind` is the current
+    /// controller's own report.
     pub fn is_due(&mut self, is_behind: bool, now: MonotonicMs) -> bool {
         let was_long_ago = self.0.is_none_or(|left| now.since(left) >= LEAVE_EVERY_MS);
         let is_due = is_behind && was_long_ago;

@@ -1,5 +1,6 @@
 //! Metadata operations that gateways request from controllers, and the replies. They travel as JSON
-//! inside one gRPC method (docs/internals/adr/0002). The commands in the log are the controller's own.
+//! inside one gRPC method (docs/internals/adr/0002). The commands in the log are internal to the
+//! controller.
 
 use std::collections::BTreeMap;
 
@@ -16,11 +17,11 @@ use crate::versions::{ProvisionedStatus, Scaling, Weight};
 /// A metadata operation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ControlRequest {
-    /// Makes a function. The reply is [`ControlReply::Function`].
+    /// Creates a function. The reply is [`ControlReply::Function`].
     CreateFunction {
         /// The owner.
         account: AccountId,
-        /// The name, which must be free.
+        /// The name, which must not be in use.
         name: FunctionName,
         /// The complete configuration.
         config: FunctionConfig,
@@ -28,7 +29,7 @@ pub enum ControlRequest {
         code: CodeRef,
         /// Tags.
         tags: BTreeMap<String, String>,
-        /// ARN of the code signing configuration that the function's code has to meet.
+        /// ARN of the code signing configuration that the function's code has to satisfy.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         code_signing: Option<String>,
     },
@@ -42,7 +43,7 @@ pub enum ControlRequest {
         code: CodeRef,
         /// The instruction sets, if the request has them.
         architectures: Option<Vec<String>>,
-        /// The expected revision. The request is refused for any other one.
+        /// The expected revision. The request is rejected for any other one.
         revision_id: Option<String>,
         /// Whether the controller only checks the request and changes nothing.
         dry_run: bool,
@@ -53,9 +54,9 @@ pub enum ControlRequest {
         account: AccountId,
         /// The function.
         name: FunctionName,
-        /// The members of the request.
+        /// The request's fields.
         patch: ConfigPatch,
-        /// The expected revision. The request is refused for any other one.
+        /// The expected revision. The request is rejected for any other one.
         revision_id: Option<String>,
     },
     /// Deletes a function. The reply is [`ControlReply::Done`].
@@ -76,9 +77,9 @@ pub enum ControlRequest {
     ListFunctions {
         /// The owner.
         account: AccountId,
-        /// The name that the list begins after.
+        /// List only names after this one.
         after: Option<FunctionName>,
-        /// The highest number of functions in the reply.
+        /// The maximum number of functions in the reply.
         limit: usize,
     },
     /// Sets the reserved concurrency; `None` removes the reservation. The reply is
@@ -102,7 +103,7 @@ pub enum ControlRequest {
         /// Tags to remove.
         remove: Vec<String>,
     },
-    /// Makes or updates a function, and then publishes a version of it. The reply is that of
+    /// Creates or updates a function, and then publishes a version of it. The reply is that of
     /// `first`.
     ThenPublish {
         /// `CreateFunction` or `UpdateFunctionCode`.
@@ -127,30 +128,30 @@ pub enum ControlRequest {
         /// The change.
         change: Box<AttachedChange>,
     },
-    /// Carries out a transaction on documents. The reply is [`ControlReply::Transacted`].
+    /// Applies a transaction on documents. The reply is [`ControlReply::Transacted`].
     Transact {
         /// The checks and writes.
         transaction: Transaction,
     },
-    /// Carries out a write of a function if the checks of a transaction hold. The transaction's
-    /// writes are made if the function's is accepted. The reply is that to `first`, or
-    /// [`ControlReply::Transacted`] with the check that does not hold.
+    /// Applies a function write if a transaction's checks pass. The transaction's writes are
+    /// applied if the function write is accepted. The reply is that of `first`, or
+    /// [`ControlReply::Transacted`] with the check that failed.
     WithDocuments {
-        /// The write of the function.
+        /// The function write.
         first: Box<Self>,
         /// The checks and writes.
         transaction: Transaction,
     },
-    /// Tells the functions that name a capacity provider which workers it selects now. The reply is
-    /// [`ControlReply::Done`].
+    /// Tells the functions that reference a capacity provider which workers it selects now. The
+    /// reply is [`ControlReply::Done`].
     PlaceFunctions {
         /// The owner.
         account: AccountId,
         /// The provider and its selector.
         place: Place,
     },
-    /// Lists the versions of functions that name an ARN, such as that of a capacity provider, by
-    /// function, `$LATEST` first. The reply is [`ControlReply::Dependents`].
+    /// Lists the versions of functions that reference an ARN, such as that of a capacity provider,
+    /// by function, `$LATEST` first. The reply is [`ControlReply::Dependents`].
     ListDependents {
         /// The owner.
         account: AccountId,
@@ -158,14 +159,14 @@ pub enum ControlRequest {
         arn: String,
         /// Versions after this one.
         after: Option<(FunctionName, Version)>,
-        /// The highest number of versions.
+        /// The maximum number of versions.
         limit: usize,
     },
     /// Reads documents, with a linearizable read. The reply is [`ControlReply::Documents`].
     QueryDocuments {
         /// The owner.
         account: AccountId,
-        /// The documents that are wanted.
+        /// The documents to read.
         query: DocumentQuery,
     },
     /// Returns a function's provisioned concurrency, from the leader's reports of the workers. The
@@ -191,30 +192,30 @@ pub enum ControlRequest {
 pub enum VersionChange {
     /// Publishes `$LATEST`, unless nothing has changed since the last time.
     Publish {
-        /// The expected digest of the code, in base64. The request is refused for any other one.
+        /// The expected digest of the code, in base64. The request is rejected for any other one.
         code_sha256: Option<String>,
         /// The description of the version, in place of the function's own.
         description: Option<String>,
-        /// The expected revision. The request is refused for any other one.
+        /// The expected revision. The request is rejected for any other one.
         revision_id: Option<String>,
     },
-    /// Deletes a version. A version that does not exist is no error.
+    /// Deletes a version. Deleting a version that does not exist is not an error.
     Delete {
         /// The version's number.
         version: u64,
     },
-    /// Makes an alias.
+    /// Creates an alias.
     CreateAlias {
-        /// The name, which must be free.
+        /// The name, which must not be in use.
         alias: String,
         /// The version that the alias points to.
         version: Version,
         /// Free text.
         description: String,
-        /// Shares of other versions.
+        /// Traffic weights of other versions.
         weights: BTreeMap<u64, Weight>,
     },
-    /// Changes an alias, for the members of the request.
+    /// Updates the alias fields that the request sets.
     UpdateAlias {
         /// The alias's name.
         alias: String,
@@ -222,12 +223,12 @@ pub enum VersionChange {
         version: Option<Version>,
         /// Free text.
         description: Option<String>,
-        /// Shares of other versions.
+        /// Traffic weights of other versions.
         weights: Option<BTreeMap<u64, Weight>>,
-        /// The expected revision. The request is refused for any other one.
+        /// The expected revision. The request is rejected for any other one.
         revision_id: Option<String>,
     },
-    /// Deletes an alias. An alias that does not exist is no error.
+    /// Deletes an alias. Deleting an alias that does not exist is not an error.
     DeleteAlias {
         /// The alias's name.
         alias: String,
@@ -266,14 +267,14 @@ pub enum ControlReply {
         /// Whether there are more after the last one.
         more: bool,
     },
-    /// Versions of functions that name an ARN.
+    /// Versions of functions that reference an ARN.
     Dependents {
         /// The versions with their states.
         versions: Vec<(FunctionName, Version, State)>,
         /// Whether there are more after the last one.
         more: bool,
     },
-    /// The revision of all documents that the transaction wrote, or the check that did not hold.
+    /// The revision of all documents that the transaction wrote, or the check that failed.
     Transacted(Result<u64, Conflict>),
     /// A page of documents.
     Documents(Page),
@@ -316,7 +317,7 @@ pub struct AccountSummary {
     pub functions: u64,
 }
 
-/// The state of the cluster, in the view of the answering controller.
+/// The cluster state as seen by the responding controller.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterSummary {
     /// The cluster's id.
@@ -340,11 +341,11 @@ pub struct NodeSummary {
     pub role: String,
     /// The address on which the node listens.
     pub addr: String,
-    /// Whether the leader heard the node lately.
+    /// Whether the leader has heard from the node recently.
     pub alive: bool,
     /// Running sandboxes (workers).
     pub sandboxes: u32,
-    /// Memory that no sandbox has, MB (workers).
+    /// Memory not allocated to a sandbox, MB (workers).
     pub free_memory_mib: u64,
     /// Memory for sandboxes, MB (workers).
     #[serde(default)]
@@ -355,8 +356,8 @@ pub struct NodeSummary {
     /// Whether the node finishes its work and accepts no more, or is about to do so.
     #[serde(default)]
     pub draining: bool,
-    /// Milliseconds since the leader last heard the node. `None` if it never did in its term, and
-    /// for other roles.
+    /// Milliseconds since the leader last heard from the node. `None` if it never did in its term,
+    /// and for other roles.
     #[serde(default)]
     pub silent_ms: Option<u64>,
     /// The node's release, if it is known.

@@ -1,10 +1,10 @@
 //! The error of all Hearth's interfaces: a fixed set of codes, and a message for the user without
-//! internal details. The codes of the protocols are elsewhere: `crates/aws-protocol` for AWS errors,
-//! `proto/src/status.rs` for gRPC.
+//! internal details. The codes of the protocols are elsewhere: `crates/aws-protocol` for AWS
+//! errors, `proto/src/status.rs` for gRPC.
 
 use serde::{Deserialize, Serialize};
 
-/// The reason why an operation was refused or failed. The set is closed and in alphabetical order.
+/// The reason why an operation was rejected or failed. The set is closed and in alphabetical order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum ErrorCode {
     /// The caller is not allowed to do this. Nothing happened.
@@ -15,12 +15,12 @@ pub enum ErrorCode {
     CodeSigningConfigNotFound,
     /// The account's code storage is full. Nothing happened.
     CodeStorageExceeded,
-    /// The code is not signed as the function's code signing configuration demands. Nothing
+    /// The code is not signed as the function's code signing configuration requires. Nothing
     /// happened.
     CodeVerificationFailed,
     /// Other resources depend on this one, so it cannot be deleted. Nothing happened.
     DeleteConflict,
-    /// A fault of Hearth's own. It is not known whether anything happened.
+    /// An internal Hearth error. It is unknown whether anything happened.
     Internal,
     /// The signature is for other code. Nothing happened.
     InvalidCodeSignature,
@@ -48,11 +48,11 @@ pub enum ErrorCode {
     ResourceConflict,
     /// Another operation on the resource has to finish first. Nothing happened.
     ResourceInUse,
-    /// The function cannot be invoked in its present state. Nothing happened.
+    /// The function cannot be invoked in its current state. Nothing happened.
     ResourceNotReady,
     /// A limit was reached; `Error::reason` says which. Nothing happened.
     Throttled,
-    /// No node could take the work, or a quorum is missing. A write may have happened.
+    /// No node could accept the work, or a quorum is missing. A write may have happened.
     Unavailable,
 }
 
@@ -75,7 +75,7 @@ pub struct Error {
 }
 
 impl Error {
-    /// Makes an error without a reason.
+    /// Creates an error without a reason.
     pub fn new(code: ErrorCode, message: impl Into<String>) -> Self {
         Self {
             code,
@@ -83,7 +83,7 @@ impl Error {
             reason: None,
         }
     }
-    /// Whether the error promises that nothing happened, and another attempt may succeed.
+    /// Whether the error guarantees that nothing happened, and another attempt may succeed.
     pub fn is_not_done(&self) -> bool {
         self.code == ErrorCode::Unavailable && self.reason.as_deref() == Some(NOT_DONE)
     }
@@ -95,8 +95,8 @@ impl Error {
     }
 }
 
-/// Reason of an [`ErrorCode::Unavailable`] that promises that nothing happened. The client may send
-/// the same request to another node.
+/// Reason of an [`ErrorCode::Unavailable`] that guarantees that nothing happened. The client may
+/// send the same request to another node.
 pub const NOT_DONE: &str = "NotDone";
 
 /// The end of the message when a controller of an earlier release cannot read an operation.

@@ -1,5 +1,5 @@
-//! A function as the cluster stores it: configuration, code by digest, state. The forms of the
-//! protocols are elsewhere.
+//! A function as the cluster stores it: configuration, code by digest, state. The wire formats are
+//! elsewhere.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ use crate::provider::Place;
 use crate::signing::Signature;
 use crate::versions::{Alias, ProvisionedConcurrency, PublishedVersion};
 
-/// The form of a function's code.
+/// How a function's code is packaged.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PackageType {
     /// A zip archive.
@@ -40,7 +40,7 @@ pub struct CodeRef {
     /// The signers of the archive, if a gateway found a signature and knows signers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub signed: Option<Signature>,
-    /// ARN of the key that AWS would seal the archive with (`SourceKMSKeyArn`). Here it is only
+    /// ARN of the key that AWS would encrypt the archive with (`SourceKMSKeyArn`). Here it is only
     /// shown and has no effect.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kms_key: Option<String>,
@@ -71,7 +71,7 @@ pub struct FunctionConfig {
     /// Free text, may be empty.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub description: String,
-    /// Longest invocation, seconds.
+    /// The invocation timeout, in seconds.
     pub timeout_s: u32,
     /// Memory limit of a sandbox, MB; CPU is in proportion.
     pub memory_mib: u32,
@@ -81,12 +81,12 @@ pub struct FunctionConfig {
     /// empty one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub environment: Option<BTreeMap<String, String>>,
-    /// The sealed environment, in place of `environment`. The log, snapshots and backups have it in
-    /// this form. Controllers open it for the nodes that need it. A sealed environment anywhere
-    /// else means that its key is missing.
+    /// The encrypted environment, in place of `environment`. The log, snapshots and backups store
+    /// it in this form. Controllers decrypt it for the nodes that need it. An encrypted environment
+    /// anywhere else means that its key is missing.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sealed_environment: Option<String>,
-    /// The form of the code.
+    /// How the code is packaged.
     #[serde(default)]
     pub package_type: PackageType,
     /// Instruction sets (`x86_64`).
@@ -95,10 +95,10 @@ pub struct FunctionConfig {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub layers: Vec<String>,
     /// The archives of the layers, in the same order. A deleted layer version stays with the
-    /// functions that name it.
+    /// functions that reference it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub layer_contents: Vec<CodeRef>,
-    /// Members that are checked and stored: name in the model -> its JSON text. Workers run
+    /// Fields that are validated and stored: name in the model -> its JSON text. Workers apply
     /// `ImageConfig`. `DeadLetterConfig` is the destination of failed events. `TenancyConfig` says
     /// that tenants share no sandbox. `VpcConfig` names their network. The others have no effect.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -131,7 +131,7 @@ impl FunctionConfig {
         }
     }
 
-    /// Returns the ARN of the capacity provider that is named here.
+    /// Returns the ARN of the capacity provider that the configuration references.
     pub fn provider(&self) -> Option<String> {
         provider(&self.kept)
     }
@@ -149,11 +149,11 @@ impl FunctionConfig {
     }
 }
 
-/// The message for callers of a function when the cluster does not have the key of its sealed
+/// The message for callers of a function when the cluster does not have the key for its encrypted
 /// variables.
 pub const ENVIRONMENT_IS_SEALED: &str = "Lambda was unable to decrypt the environment variables because KMS access was denied. Please check the function's KMS key settings.";
 
-/// The members of an update request; the others stay as they are.
+/// The fields of an update request. Other fields are left unchanged.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConfigPatch {
     /// See [`FunctionConfig::runtime`].
@@ -183,18 +183,18 @@ pub struct ConfigPatch {
     /// See [`FunctionConfig::sealed_environment`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sealed_environment: Option<String>,
-    /// The layers that replace the present ones.
+    /// The layers that replace the current ones.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub layers: Option<NamedLayers>,
     /// See [`FunctionConfig::place`]: that of the capacity provider, if `kept` names one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub place: Option<Box<Place>>,
-    /// See [`FunctionConfig::kept`]. A member of the request replaces the present one.
+    /// See [`FunctionConfig::kept`]. A field in the request replaces the current one.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub kept: BTreeMap<String, String>,
 }
 
-/// Layer versions that a function names.
+/// Layer versions that a function references.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NamedLayers {
     /// See [`FunctionConfig::layers`].
@@ -203,7 +203,7 @@ pub struct NamedLayers {
     pub contents: Vec<CodeRef>,
 }
 
-/// Returns the ARN of the capacity provider among the stored members.
+/// Returns the ARN of the capacity provider from the stored fields.
 fn provider(kept: &BTreeMap<String, String>) -> Option<String> {
     #[derive(Deserialize)]
     #[serde(rename_all = "PascalCase")]
@@ -222,12 +222,12 @@ fn provider(kept: &BTreeMap<String, String>) -> Option<String> {
 }
 
 impl ConfigPatch {
-    /// Returns the ARN of the capacity provider that is named here.
+    /// Returns the ARN of the capacity provider that the patch references.
     pub fn provider(&self) -> Option<String> {
         provider(&self.kept)
     }
 
-    /// Puts the members of the patch into `config`.
+    /// Applies the patch's fields to `config`.
     pub fn apply_to(&self, config: &mut FunctionConfig) {
         fn set<T: Clone>(to: &mut T, from: Option<&T>) {
             if let Some(value) = from {
@@ -270,18 +270,18 @@ impl ConfigPatch {
 /// Whether a function can be invoked.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum State {
-    /// The function is being made; invocations are refused.
+    /// The function is being created; invocations are rejected.
     Pending,
     /// At least one worker holds the code, unpacked and valid.
     Active,
-    /// The function cannot be made.
+    /// The function could not be created.
     Failed(StateReason),
 }
 
 /// The result of the last update.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum UpdateStatus {
-    /// The function is still being made and was never updated.
+    /// The function is still being created and was never updated.
     None,
     /// The update is under way; the version before it still serves.
     InProgress,
@@ -291,12 +291,12 @@ pub enum UpdateStatus {
     Failed(StateReason),
 }
 
-/// The reason of a state.
+/// The reason for a state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StateReason {
     /// AWS's code (`InvalidRuntime`, `InvalidZipFileException`, ...).
     pub code: String,
-    /// The text for people: the next step.
+    /// A human-readable message that says what to do next.
     pub message: String,
 }
 
@@ -343,7 +343,7 @@ pub struct Function {
     /// Published versions, by number.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub versions: BTreeMap<u64, PublishedVersion>,
-    /// The newest number ever given to a version; no number is given twice. Zero before the first.
+    /// The highest version number ever assigned. Numbers are never reused. Zero before the first.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub last_version: u64,
     /// Aliases, by name.

@@ -1,5 +1,5 @@
-//! Identifiers as types of their own, so that the compiler refuses an account in place of a
-//! function. The parser of names in requests is in `name`.
+//! Newtypes for identifiers, so that the compiler rejects an account in place of a function. The
+//! parser for names in requests is in `name`.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -13,7 +13,7 @@ use time::macros::format_description;
 use crate::name::FunctionName;
 use crate::tenant::TenantId;
 
-/// The error for an identifier with a wrong form.
+/// The error for a malformed identifier.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{what} must be {rule}, not {value:?}")]
 pub struct IdError {
@@ -204,7 +204,8 @@ number!(
     NodeId
 );
 number!(
-    /// One life of a worker process. A newer life makes all statements about the older one void.
+    /// One run of a worker process. A newer incarnation invalidates everything known about the
+    /// older one.
     Incarnation
 );
 number!(
@@ -291,7 +292,7 @@ impl TryFrom<String> for Version {
             return Ok(Self::Latest);
         }
         match value.parse() {
-            // `+1` and `01` are not versions: the shown text must be the text of the request.
+            // `+1` and `01` are not versions: the displayed text must be the text of the request.
             Ok(n) if n > 0 && !value.starts_with(['+', '0']) => Ok(Self::Number(n)),
             _ => Err(IdError {
                 what: "version",
@@ -370,7 +371,7 @@ impl fmt::Display for PoolKey {
     }
 }
 
-/// The function version that a sandbox serves for its whole life.
+/// The function version that a sandbox serves for its whole lifetime.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct VersionKey {
     /// The owner.

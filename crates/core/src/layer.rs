@@ -1,6 +1,6 @@
-//! Layers: archives that functions share. Each publication is a permanent version. A function names
-//! up to five layers, which are merged under `/opt` in their order. A version's own policy says
-//! which other accounts may use it.
+//! Layers: archives that functions share. Each publication is a permanent version. A function
+//! references up to five layers, which are merged under `/opt` in their order. A version's own
+//! policy says which other accounts may use it.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -18,8 +18,8 @@ use crate::store::{Blob, Stored};
 /// Longest name of a layer, characters. The limit is from AWS's model.
 const NAME_MAX: usize = 140;
 
-/// Most statements in the policy of one version. The limit is ours. AWS limits the policy to 20 kB,
-/// and this number of statements stays below that.
+/// The maximum number of statements in the policy of one version. The limit is ours. AWS limits the
+/// policy to 20 kB, and this number of statements stays below that.
 pub const STATEMENTS_MAX: usize = 64;
 
 /// The name of a layer, unique in its account.
@@ -138,7 +138,7 @@ impl Stored for LayerVersion {
 }
 
 impl LayerVersion {
-    /// The beginning of the names of a layer's documents.
+    /// The common prefix of a layer's document names.
     pub fn prefix(layer: &LayerName) -> String {
         format!("{layer}/")
     }
@@ -156,10 +156,10 @@ impl LayerVersion {
     }
 }
 
-/// A layer. It stays when its versions are deleted, so that no number is given twice.
+/// A layer. It remains when its versions are deleted, so that no number is reused.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Layer {
-    /// The newest number that a version ever had.
+    /// The highest version number ever assigned.
     pub last_version: u64,
 }
 
@@ -173,23 +173,23 @@ pub struct LayerDescription {
     /// Free text.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub text: String,
-    /// The licence: a text, an SPDX identifier or an address.
+    /// The licence: a text, an SPDX identifier or a URL.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub license: Option<String>,
-    /// Runtimes for which the version is made, as sent.
+    /// Compatible runtimes, as sent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub runtimes: Option<Vec<String>>,
-    /// Instruction sets for which the version is made, as sent.
+    /// Compatible architectures, as sent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub architectures: Option<Vec<String>>,
 }
 
-/// The versions that a list has.
+/// Selects the versions to list.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LayerFilter {
-    /// Only versions that name this runtime.
+    /// Only versions that list this runtime.
     pub runtime: Option<String>,
-    /// Only versions that name this instruction set.
+    /// Only versions that list this instruction set.
     pub architecture: Option<String>,
 }
 
@@ -350,7 +350,7 @@ pub fn resolve<'a>(
 /// Checks AWS's limit for code and layers together, unpacked.
 ///
 /// # Errors
-/// [`ErrorCode::InvalidParameterValue`], in AWS's words.
+/// [`ErrorCode::InvalidParameterValue`], with AWS's message.
 pub fn check_unpacked(code: &CodeRef, layers: &[CodeRef]) -> Result<()> {
     let sizes = layers.iter().map(|layer| layer.unpacked_bytes);
     let taken = sizes.fold(0, u64::saturating_add);

@@ -1,5 +1,6 @@
-//! The types and decisions of Hearth. The code here is pure: it has no IO, no async, no clock and
-//! no randomness. Time and random numbers are arguments. Other crates carry out the decisions.
+//! Hearth's domain types and decision logic. The code here is pure: it has no IO, no async, no
+//! clock and no randomness. Time and random numbers are arguments. Other crates execute the
+//! decisions.
 
 pub mod arn;
 pub mod attached;

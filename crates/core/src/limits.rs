@@ -1,4 +1,4 @@
-//! All limits that a user or operator can meet, each with its source. The source is the Lambda
+//! All limits that a user or operator can hit, each with its source. The source is the Lambda
 //! service model or the "Lambda quotas" page of AWS's guide, unless the comment names another.
 
 /// Smallest memory of a function, MB.
@@ -24,7 +24,7 @@ pub const PROVISIONED_INIT_TIMEOUT_MS: u64 = 130_000;
 pub const EPHEMERAL_STORAGE_DEFAULT_MIB: u32 = 512;
 /// Largest /tmp, MB.
 pub const EPHEMERAL_STORAGE_MAX_MIB: u32 = 10_240;
-/// Highest number of layers of a function.
+/// Maximum number of layers of a function.
 pub const LAYERS_MAX: usize = 5;
 /// Largest synchronous request payload, bytes.
 pub const SYNC_REQUEST_MAX_BYTES: usize = 6_291_456;
@@ -34,14 +34,13 @@ pub const SYNC_RESPONSE_MAX_BYTES: usize = 6_291_556;
 pub const STREAMED_RESPONSE_MAX_BYTES: usize = 200 << 20;
 /// Largest asynchronous request payload, bytes.
 pub const ASYNC_REQUEST_MAX_BYTES: usize = 1_048_576;
-/// Retries of an event after function errors: the default, and the highest number that a function
-/// may set. "Lambda retries function errors twice"; `MaximumRetryAttempts` is 0 to 2 in the service
-/// model.
+/// Retries of an event after function errors: the default, and the maximum that a function may set.
+/// "Lambda retries function errors twice"; `MaximumRetryAttempts` is 0 to 2 in the service model.
 pub const EVENT_RETRIES_MAX: u32 = 2;
-/// Shortest life of an event that a function may set, seconds: `MaximumEventAgeInSeconds` in the
+/// Lowest maximum event age that a function may set, seconds: `MaximumEventAgeInSeconds` in the
 /// service model.
 pub const EVENT_AGE_MIN_S: u32 = 60;
-/// Longest life of an event in the queue, and the default, seconds. "up to 6 hours".
+/// Maximum age of an event in the queue, and the default, seconds. "up to 6 hours".
 pub const EVENT_AGE_MAX_S: u32 = 21_600;
 /// Wait before the first retry after a function error, milliseconds. The wait before the second is
 /// twice as long. "with a one-minute wait between the first two attempts, and two minutes between
@@ -53,17 +52,17 @@ pub const EVENT_BACKOFF_MIN_MS: u64 = 1_000;
 /// Longest wait after a throttle or system error, milliseconds.
 pub const EVENT_BACKOFF_MAX_MS: u64 = 300_000;
 /// Messages of one target that may wait or be leased, unless the operator sets another number.
-/// Ours: AWS names no limit for events.
+/// Hearth's own limit: AWS documents no limit for events.
 pub const MESSAGES_PER_TARGET_DEFAULT: u32 = 100_000;
-/// Size of the message log, payloads included, bytes, unless the operator sets another. Ours: the
-/// limit protects disk and memory.
+/// Size of the message log, payloads included, bytes, unless the operator sets another. Hearth's
+/// own limit: it protects disk and memory.
 pub const MESSAGE_LOG_BYTES_DEFAULT: u64 = 256 << 20;
-/// Approximate size of a message besides its payload and details, bytes. Ours: it limits the
-/// number of small messages.
+/// Approximate size of a message besides its payload and details, bytes. Hearth's own value: it
+/// limits the number of small messages.
 pub const MESSAGE_ENTRY_BYTES: u64 = 512;
-/// Messages that one request to the log may change. Ours.
+/// Messages that one request to the log may change. Hearth's own limit.
 pub const MESSAGE_CHANGES_MAX: usize = 1_000;
-/// Longest id of a message, bytes. Ours; a UUID has 36.
+/// Longest id of a message, bytes. Hearth's own limit; a UUID has 36.
 pub const MESSAGE_ID_MAX_BYTES: usize = 64;
 /// Longest error message of a dead letter, bytes. "ErrorMessage (String): The first 1 KB of the
 /// error message."
@@ -71,24 +70,25 @@ pub const DEAD_LETTER_MESSAGE_MAX_BYTES: usize = 1_024;
 /// Invocations of one function in one chain of requests. "If a function is invoked by the same
 /// triggering event more than 16 times, Lambda will stop the next invocation".
 pub const CHAIN_RUNS_MAX: u32 = 16;
-/// Functions of a chain that are counted. Ours: the limit keeps the header short. A loop of more
-/// functions is not noticed.
+/// Functions of a chain that are counted. Hearth's own limit: it keeps the header short. A loop of
+/// more functions is not detected.
 pub const CHAIN_FUNCTIONS_MAX: usize = 64;
-/// Longest trace header of an event, bytes. Ours: there is room for a chain of the longest length.
+/// Longest trace header of an event, bytes. Hearth's own limit: it fits the longest chain.
 pub const TRACE_ID_MAX_BYTES: usize = 1_024;
 /// Largest archive in a request, bytes.
 pub const ZIPPED_MAX_BYTES: usize = 52_428_800;
 /// Largest unpacked code and layers together, bytes.
 pub const UNZIPPED_MAX_BYTES: u64 = 262_144_000;
-/// Highest number of entries in an archive. Ours: it limits the work for a hostile archive.
+/// Maximum number of entries in an archive. Hearth's own limit: it bounds the work for a hostile
+/// archive.
 pub const ZIP_ENTRIES_MAX: usize = 100_000;
 /// Largest container image unpacked, bytes. "Container image code package size: 10 GB (maximum
 /// uncompressed image size)".
 pub const IMAGE_MAX_BYTES: u64 = 10 * 1024 * 1024 * 1024;
-/// Highest number of files, directories and links in all layers of an image. Ours: it limits the
-/// work for a hostile image.
+/// Maximum number of files, directories and links in all layers of an image. Hearth's own limit: it
+/// bounds the work for a hostile image.
 pub const IMAGE_ENTRIES_MAX: u64 = 1_000_000;
-/// Highest number of layers of a container image. Source: Docker's own limit.
+/// Maximum number of layers of a container image. Source: Docker's own limit.
 pub const IMAGE_LAYERS_MAX: usize = 127;
 /// Largest manifest of a container image, bytes. "Registries SHOULD enforce some limit": 4 MiB,
 /// from the OCI specification.
@@ -96,8 +96,8 @@ pub const IMAGE_MANIFEST_MAX_BYTES: usize = 4 * 1024 * 1024;
 /// Largest request to the control API, bytes (base64 of the largest archive and the document around
 /// it).
 pub const CONTROL_REQUEST_MAX_BYTES: usize = 70_167_211;
-/// Largest request to an operation of the control API without an archive, bytes. Ours: many times
-/// the largest policy or environment.
+/// Largest request to an operation of the control API without an archive, bytes. Hearth's own
+/// limit: many times the largest policy or environment.
 pub const DOCUMENT_REQUEST_MAX_BYTES: usize = 2 << 20;
 /// Largest environment, bytes of its JSON.
 pub const ENVIRONMENT_MAX_BYTES: usize = 4_096;
@@ -108,48 +108,48 @@ pub const LOG_TAIL_BYTES: usize = 4_096;
 /// Largest resource policy of a function, version or alias, bytes. "Function resource-based policy:
 /// 20 KB".
 pub const POLICY_MAX_BYTES: usize = 20_480;
-/// Highest number of tags of one resource.
+/// Maximum number of tags of one resource.
 pub const TAGS_MAX: usize = 50;
-/// Highest number of roles of an account. Source of this limit and the next ones: "IAM and AWS STS
+/// Maximum number of roles of an account. Source of this limit and the next ones: "IAM and AWS STS
 /// quotas" of IAM's guide.
 pub const IAM_ROLES_MAX: usize = 1_000;
-/// Highest number of users of an account.
+/// Maximum number of users of an account.
 pub const IAM_USERS_MAX: usize = 5_000;
-/// Highest number of groups of an account.
+/// Maximum number of groups of an account.
 pub const IAM_GROUPS_MAX: usize = 300;
-/// Highest number of policies that an account made.
+/// Maximum number of customer managed policies in an account.
 pub const IAM_POLICIES_MAX: usize = 1_500;
-/// Highest number of versions of such a policy.
+/// Maximum number of versions of such a policy.
 pub const IAM_POLICY_VERSIONS_MAX: usize = 5;
-/// Highest number of policies attached to one role, user or group.
+/// Maximum number of policies attached to one role, user or group.
 pub const IAM_ATTACHED_MAX: usize = 10;
-/// Highest number of groups of a user.
+/// Maximum number of groups of a user.
 pub const IAM_GROUPS_PER_USER_MAX: usize = 10;
-/// Highest number of access keys of a user.
+/// Maximum number of access keys of a user.
 pub const IAM_KEYS_PER_USER_MAX: usize = 2;
 /// Longest managed policy, characters, without white space.
 pub const IAM_POLICY_MAX_CHARS: usize = 6_144;
-/// Longest sum of a role's own policies, characters.
+/// Maximum total length of a role's inline policies, in characters.
 pub const IAM_INLINE_ROLE_MAX_CHARS: usize = 10_240;
-/// Longest sum of a user's own policies, characters.
+/// Maximum total length of a user's inline policies, in characters.
 pub const IAM_INLINE_USER_MAX_CHARS: usize = 2_048;
-/// Longest sum of a group's own policies, characters.
+/// Maximum total length of a group's inline policies, in characters.
 pub const IAM_INLINE_GROUP_MAX_CHARS: usize = 5_120;
 /// Longest trust policy of a role, characters. AWS's default is 2,048; on request it allows up to
 /// this number.
 pub const IAM_TRUST_MAX_CHARS: usize = 4_096;
 /// Longest policy in a request for a session, characters.
 pub const SESSION_POLICY_MAX_CHARS: usize = 2_048;
-/// Longest session of a role without a setting, seconds.
+/// A role's default maximum session duration, in seconds.
 pub const SESSION_DEFAULT_S: u32 = 3_600;
 /// Shortest session, seconds.
 pub const SESSION_MIN_S: u32 = 900;
 /// Longest session, seconds.
 pub const SESSION_MAX_S: u32 = 43_200;
-/// Items in a page of IAM's lists, unless the request has another number.
+/// Default page size of IAM's list operations.
 pub const IAM_LIST_DEFAULT: usize = 100;
-/// Largest request to IAM or STS, bytes. Ours: three times the largest document, since the encoding
-/// of a form may triple it.
+/// Largest request to IAM or STS, bytes. Hearth's own limit: three times the largest document,
+/// since form encoding may triple it.
 pub const QUERY_REQUEST_MAX_BYTES: usize = 1 << 20;
 /// Concurrent executions of an account, unless the operator sets another number.
 pub const ACCOUNT_CONCURRENCY_DEFAULT: u32 = 1_000;
@@ -161,35 +161,35 @@ pub const UNRESERVED_MIN: u32 = 100;
 pub const SCALE_OUT_DEFAULT: u32 = 1_000;
 /// See [`SCALE_OUT_DEFAULT`], milliseconds.
 pub const SCALE_OUT_SPAN_MS: u64 = 10_000;
-/// Requests a second for each unit of concurrency, unless the operator sets another number. "10
+/// Requests per second for each unit of concurrency, unless the operator sets another number. "10
 /// times your concurrency".
 pub const REQUESTS_PER_UNIT_DEFAULT: u32 = 10;
 /// Code storage of an account, bytes (75 GB), unless the operator sets another size.
 pub const CODE_STORAGE_DEFAULT_BYTES: u64 = 80_530_636_800;
-/// Highest number of open file descriptors of a sandbox.
+/// Maximum number of open file descriptors of a sandbox.
 pub const SANDBOX_DESCRIPTORS: u64 = 1_024;
-/// Highest number of processes and threads of a sandbox.
+/// Maximum number of processes and threads of a sandbox.
 pub const SANDBOX_PIDS: u32 = 1_024;
 
-/// Largest command in the metadata log, bytes. Ours: the largest value of Secrets Manager fits in.
-/// That is 65,536 bytes, as base64, encrypted, with its document.
+/// Largest command in the metadata log, bytes. Hearth's own limit: the largest value of Secrets
+/// Manager fits. That is 65,536 bytes, as base64, encrypted, with its document.
 pub const COMMAND_MAX_BYTES: usize = 163_840;
-/// Largest metadata of one function's published versions and aliases together, bytes. Ours: a
-/// function is one document, and every gateway and worker gets the whole of it. There is room for
-/// about 3,000 versions, or 400 with the largest environments.
+/// Largest metadata of one function's published versions and aliases together, bytes. Hearth's own
+/// limit: a function is one document, and every gateway and worker gets the whole of it. There is
+/// room for about 3,000 versions, or 400 with the largest environments.
 pub const PUBLISHED_MAX_BYTES: usize = 2 * 1024 * 1024;
-/// Functions in a page of `ListFunctions`, unless the request has another number.
+/// Default page size of `ListFunctions`.
 pub const LIST_DEFAULT: usize = 50;
-/// Requests of one function that may wait in one gateway. Ours: the account limit, so that a burst
-/// waits for its cold starts and a flood is refused.
+/// Requests of one function that may wait in one gateway. Hearth's own limit: equal to the account
+/// limit, so that a burst waits for its cold starts and a flood is rejected.
 pub const QUEUE_PER_FUNCTION: usize = 1_000;
-/// Requests that may wait in one gateway, over all functions. Ours: the limit protects memory at 6
-/// MB payloads.
+/// Requests that may wait in one gateway, over all functions. Hearth's own limit: it protects
+/// memory at 6 MB payloads.
 pub const QUEUE_PER_GATEWAY: usize = 10_000;
-/// Payload that one gateway may hold, bytes. Ours.
+/// Payload that one gateway may hold, bytes. Hearth's own limit.
 pub const PAYLOAD_BYTES_PER_GATEWAY: usize = 1 << 30;
-/// Payload of one frame between gateway and worker, bytes. Ours: a 6 MB payload never delays small
-/// ones for long.
+/// Payload of one frame between gateway and worker, bytes. Hearth's own limit: a 6 MB payload never
+/// delays small ones for long.
 pub const FRAME_BYTES: usize = 65_536;
 /// The time without a renewal after which a worker serves no reserved pool (TTL_w), milliseconds.
 pub const WORKER_LEASE_MS: u64 = 30_000;

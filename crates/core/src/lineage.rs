@@ -1,7 +1,7 @@
 //! The detection of recursive loops: "Lambda uses AWS X-Ray tracing headers [...] The updated
 //! metadata includes a count of the number of times that the event has invoked the function." The
 //! header `X-Amzn-Trace-Id` has a count for each function of a chain of requests. The AWS SDKs in a
-//! function pass the header on:
+//! function forward the header:
 //!
 //! ```text
 //! Root=1-5759e988-bd862e3fe1be46a994272793;Sampled=1;Lineage=a87bd80c:1|68fd508a:5|c512fbe3:2
@@ -17,14 +17,14 @@ const FIELD: &str = "Lineage=";
 /// The length of the text that the first function of a chain adds to a trace header, bytes.
 pub const FIRST_BYTES: usize = ";Lineage=00000000:1".len();
 
-/// The encodings of `|` by SDKs that quote the header as a part of a URL, as botocore does.
+/// The encodings of `|` by SDKs that URL-encode the header, as botocore does.
 const QUOTED: [&str; 2] = ["%7C", "%7c"];
 
 /// The length of a new trace id.
 const TRACE_ID_BYTES: usize = 74;
 
-/// Makes a new trace id in AWS's form:
-/// `Root=1-<seconds, hex>-<96 bits, hex>;Parent=<64 bits, hex>;Sampled=0`.
+/// Creates a new trace id in AWS's form: `Root=1-<seconds, hex>-<96 bits, hex>;Parent=<64 bits,
+/// hex>;Sampled=0`.
 pub fn new_trace_id(now: UnixMs, [a, b, parent]: [u64; 3]) -> String {
     // Each request gets an id. `format!` with widths was 2 % of the gateway's time.
     let mut id = String::with_capacity(TRACE_ID_BYTES);
@@ -40,13 +40,13 @@ pub fn new_trace_id(now: UnixMs, [a, b, parent]: [u64; 3]) -> String {
     id + ";Sampled=0"
 }
 
-/// The short name of a function in a lineage.
+/// The short hash that identifies a function in a lineage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Mark(u32);
 
 impl Mark {
-    /// Returns the mark of a function from its ARN without a qualifier: all versions count as one
-    /// function. The hash is FNV-1a, so that every gateway and every release gets the same mark.
+    /// Returns the lineage id of a function from its ARN without a qualifier: all versions count as
+    /// one function. The hash is FNV-1a, so that every gateway and every release gets the same id.
     pub fn of(arn: &str) -> Self {
         let step = |hash: u32, byte: u8| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193);
         Self(arn.bytes().fold(0x811c_9dc5, step))
@@ -134,7 +134,7 @@ fn push(trace_id: &mut String, entries: &[(Mark, u32)]) {
 }
 
 /// Returns the trace header that is stored with an event. A header longer than any chain is not
-/// from AWS, and is left out.
+/// from AWS, and is dropped.
 pub fn kept(trace_id: &str) -> &str {
     if trace_id.len() > TRACE_ID_MAX_BYTES {
         return "";
@@ -226,7 +226,7 @@ mod tests {
     }
 
     proptest! {
-        /// Every loop ends, for any functions in it and any number of calls in a round.
+        /// Every loop terminates, for any functions in it and any number of calls in a round.
         #[test]
         fn every_loop_ends(round in prop::collection::vec(0_u32..20, 1..30)) {
             let mut trace_id = ROOT.to_owned();

@@ -1,4 +1,4 @@
-//! Function names, qualifiers and ARNs in the form of requests: the parser and the writer.
+//! Parsing and formatting of function names, qualifiers and ARNs as they appear in requests.
 
 use std::fmt;
 use std::str::FromStr;
@@ -115,7 +115,7 @@ impl fmt::Display for Qualifier {
 /// The region and account that short names are relative to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Scope {
-    /// The region this cluster answers for.
+    /// The region this cluster serves.
     pub region: String,
     /// The caller's account.
     pub account: AccountId,
@@ -135,7 +135,7 @@ pub struct FunctionRef {
 impl FunctionRef {
     /// Resolves a name, partial ARN or full ARN (each with an optional `:qualifier`) and the
     /// separate `Qualifier` parameter. The text has already passed the model's pattern; this
-    /// function finds its meaning.
+    /// function interprets it.
     pub fn resolve(text: &str, qualifier: Option<&str>, scope: &Scope) -> Result<Self, Error> {
         let invalid = || {
             Error::new(
@@ -208,7 +208,7 @@ impl FunctionRef {
 }
 
 /// Returns the region and the account of a function's name, and the rest of it. Every part before
-/// the name may be left out, as in the model's pattern.
+/// the name may be omitted, as in the model's pattern.
 fn locate<'a, 'b>(parts: &'b [&'a str]) -> (Option<&'a str>, Option<&'a str>, &'b [&'a str]) {
     let is_account = |part: &str| part.len() == 12 && part.bytes().all(|b| b.is_ascii_digit());
     let mut rest = match parts {

@@ -1,30 +1,31 @@
-//! Deliberately wrong rules, which test that the simulation finds them (`tests/sim`). Only the
-//! feature `planted-bugs` compiles them in, and no executable of this project has it. Without the
-//! feature, every question here is answered with no at compile time.
+//! Deliberately wrong rules, to test that the simulation finds them (`tests/sim`). Only the feature
+//! `planted-bugs` compiles them in, and no executable of this project enables it. Without the
+//! feature, every check here is false at compile time.
 
 /// A rule that can be broken.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Bug {
-    /// A worker takes a grant that is older than the one it has.
+    /// A worker accepts a grant that is older than the one it has.
     StaleGrantAccepted = 1,
-    /// A shrink is committed though the grant has changed since it was asked for.
+    /// A shrink is committed though the grant has changed since it was requested.
     ShrinkBaseIgnored,
-    /// A worker gives back permits that are in use.
+    /// A worker releases permits that are in use.
     ShrinkBelowInFlight,
-    /// Permits that a heartbeat reports as unused are taken back without a question.
+    /// Permits that a heartbeat reports as unused are reclaimed without asking the worker.
     ReleaseByHeartbeat,
     /// A silent worker's permits are given to others at once.
     ReuseBeforeWait,
-    /// A worker goes on serving reserved pools without renewals.
+    /// A worker continues serving reserved pools without renewals.
     NoSelfFence,
-    /// A worker takes grants that were made to its earlier life, and keeps them over a restart.
+    /// A worker accepts grants that were issued to an earlier incarnation, and keeps them across a
+    /// restart.
     IncarnationIgnored,
-    /// A worker takes grants of an earlier session with the leader.
+    /// A worker accepts grants from an earlier session with the leader.
     SessionIgnored,
     /// The log is acknowledged before it is on disk.
     AcknowledgedBeforeFsync,
-    /// A vote is answered but not written to disk.
+    /// A vote is granted but not written to disk.
     VoteNotPersisted,
     /// A leader that restarts continues with its old vote (openraft's default).
     LeaderRestoreOn,
@@ -32,11 +33,11 @@ pub enum Bug {
     RenewalUnconfirmed,
     /// A sandbox may be used for another account's function of the same name.
     SandboxAcrossAccounts,
-    /// Reads are answered from the local copy.
+    /// Reads are served from the local copy.
     ReadsUnconfirmed,
     /// Grants are committed without a check of the limit.
     GrantsAboveLimit,
-    /// A permit of an invocation that failed is not given back.
+    /// A permit of an invocation that failed is not released.
     PermitLeaked,
     /// A function continues to be served by its version before an update.
     OldVersionServed,
@@ -46,7 +47,7 @@ pub enum Bug {
     RevisionIgnored,
     /// The visibility timeout of a queue's messages is zero.
     HeldMessageLeased,
-    /// A queue hands out later messages of a group while a consumer has earlier ones.
+    /// A queue delivers later messages of a group while a consumer holds earlier ones.
     GroupOrderIgnored,
 }
 
@@ -80,7 +81,7 @@ impl Bug {
 #[cfg(feature = "planted-bugs")]
 static PLANTED: std::sync::atomic::AtomicU8 = std::sync::atomic::AtomicU8::new(0);
 
-/// Switches on a wrong rule for the rest of the process.
+/// Enables a wrong rule for the rest of the process.
 #[cfg(feature = "planted-bugs")]
 pub fn plant(bug: Bug) {
     PLANTED.store(bug as u8, std::sync::atomic::Ordering::Relaxed);

@@ -1,6 +1,6 @@
 //! Capacity providers: named pools of workers. An operator labels workers, and a provider selects
-//! workers by their labels. A function that names a provider runs only on the provider's workers.
-//! docs/internals/adr/0023 says which members of AWS's model select workers, and why.
+//! workers by their labels. A function that references a provider runs only on the provider's
+//! workers. docs/internals/adr/0023 says which fields of AWS's model select workers, and why.
 
 use std::collections::BTreeMap;
 
@@ -14,12 +14,13 @@ use crate::mapping::Members;
 use crate::policy::is_like;
 use crate::store::Stored;
 
-/// The label with a worker's instruction set, in AWS's words. The worker reports this label itself.
+/// The label with a worker's instruction set, using AWS's names. The worker reports this label
+/// itself.
 pub const ARCHITECTURE_LABEL: &str = "architecture";
 /// The label with the type of a worker's machine. The operator chooses the value.
 pub const INSTANCE_TYPE_LABEL: &str = "instance-type";
 
-/// The members of the model that a provider keeps, by their names.
+/// The names of the model fields that a provider stores.
 pub const KEPT: [&str; 7] = [
     "CapacityProviderScalingConfig",
     "InstanceRequirements",
@@ -30,8 +31,8 @@ pub const KEPT: [&str; 7] = [
     "VpcConfig",
 ];
 
-/// Longest selector, bytes. The limit is ours: every version that names the provider has a copy of
-/// the selector. The document with these copies is always sent whole.
+/// Longest selector, bytes. The limit is ours: every version that references the provider has a
+/// copy of the selector. The document with these copies is always sent whole.
 const SELECTOR_MAX_BYTES: usize = 512;
 
 /// Labels of a worker.
@@ -42,7 +43,7 @@ pub type Labels = BTreeMap<String, String>;
 pub struct CapacityProvider {
     /// The name, unique in its account.
     pub name: String,
-    /// The members that were sent: those in [`KEPT`].
+    /// The fields that were sent: those in [`KEPT`].
     pub members: Members,
     /// Time of the last change.
     pub last_modified: UnixMs,
@@ -53,7 +54,7 @@ impl Stored for CapacityProvider {
 }
 
 impl CapacityProvider {
-    /// Makes a new provider.
+    /// Creates a new provider.
     pub fn new(name: &str, said: &Members, at: UnixMs) -> Result<Self> {
         let mut members = said.clone();
         let scaling: Option<Map<String, Value>> = members.get(SCALING);
@@ -69,8 +70,8 @@ impl CapacityProvider {
         })
     }
 
-    /// Returns the provider with the members that were sent. The scaling configuration keeps its
-    /// members that were not sent.
+    /// Returns the provider updated with the fields that were sent. The scaling configuration keeps
+    /// its fields that were not sent.
     pub fn updated(&self, said: &Members, at: UnixMs) -> Result<Self> {
         let mut members = self.members.clone().under(said);
         let scaling = |members: &Members| members.get::<Map<String, Value>>(SCALING);
@@ -97,8 +98,8 @@ impl CapacityProvider {
     }
 }
 
-/// Refuses members with a selector that is too long. The check comes before a change is proposed,
-/// since every change in the log is carried out.
+/// Rejects fields with a selector that is too long. The check runs before a change is proposed,
+/// since every change in the log is applied.
 pub fn check_selector(said: &Members) -> Result<()> {
     let bytes = Selector::of(said).metadata_bytes();
     if bytes > SELECTOR_MAX_BYTES {
@@ -221,7 +222,7 @@ impl Selector {
             && !is_of(&self.excluded_types)
     }
 
-    /// Returns the selector as a text for people: `architecture=x86_64, gpu=yes`.
+    /// Returns the selector as human-readable text: `architecture=x86_64, gpu=yes`.
     pub fn shown(&self) -> String {
         let one_of = |name: &str, sign: &str, values: &[String]| {
             (!values.is_empty()).then(|| format!("{name}{sign}{}", values.join("|")))
@@ -249,8 +250,8 @@ pub struct Place {
 }
 
 impl Place {
-    /// Whether a version may run on a worker with these labels. A version without a place may run
-    /// on any worker.
+    /// Whether a version may run on a worker with these labels. A version without a placement may
+    /// run on any worker.
     pub fn allows(place: Option<&Self>, labels: &Labels) -> bool {
         place.is_none_or(|place| place.selector.selects(labels))
     }
@@ -277,8 +278,8 @@ pub fn provider_arn(region: &str, account: &AccountId, name: &str) -> String {
     format!("arn:aws:lambda:{region}:{account}:capacity-provider:{name}")
 }
 
-/// Returns the name of the provider that a function names by its ARN. Refuses providers of another
-/// account or region.
+/// Returns the name of the provider that a function references by its ARN. Rejects providers of
+/// another account or region.
 pub fn own_provider<'a>(region: &str, account: &AccountId, arn: &'a str) -> Result<&'a str> {
     let arn = Arn::parse_for("lambda", arn).unwrap_or_default();
     match arn.id("capacity-provider") {

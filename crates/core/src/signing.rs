@@ -7,16 +7,16 @@ use crate::error::{Error, ErrorCode, Result};
 use crate::ids::{AccountId, UnixMs};
 use crate::store::Stored;
 
-/// The result of the check of an archive's signature.
+/// The result of verifying an archive's signature.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Signature {
     /// The archive differs from the archive that was signed.
     Broken,
-    /// The signature is of no known signing profile.
+    /// The signature is not from a known signing profile.
     Unknown,
-    /// The signature is of a signing profile, but the certificate has expired.
+    /// The signature is from a signing profile, but the certificate has expired.
     Expired,
-    /// The signatures are of these versions of signing profiles. The list has their ARNs, at least
+    /// The signatures are from these signing profile versions, listed by ARN. There is at least
     /// one.
     By(Vec<String>),
 }
@@ -41,7 +41,7 @@ pub struct SigningConfig {
     pub description: Option<String>,
     /// ARNs of the trusted versions of signing profiles.
     pub publishers: Vec<String>,
-    /// Whether untrusted code is refused. Otherwise there is only a warning.
+    /// Whether untrusted code is rejected. Otherwise there is only a warning.
     pub enforces: bool,
     /// Time of the last change.
     pub last_modified: UnixMs,
@@ -51,7 +51,7 @@ impl Stored for SigningConfig {
     const KIND: &'static str = "lambda/code-signing-config";
 }
 
-/// The members of a request for a configuration.
+/// The fields of a request that creates or updates a configuration.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SigningMembers {
     /// See [`SigningConfig::description`].
@@ -66,7 +66,7 @@ pub struct SigningMembers {
 }
 
 impl SigningConfig {
-    /// Makes a new configuration. Its id comes from a UUID that the proposer chose.
+    /// Creates a new configuration. Its id comes from a UUID that the proposer chose.
     pub fn new(uuid: &str, members: &SigningMembers, at: UnixMs) -> Self {
         let digits: String = uuid.chars().filter(|c| *c != '-').take(17).collect();
         let mut config = Self {
@@ -80,7 +80,7 @@ impl SigningConfig {
         config
     }
 
-    /// Replaces the members that were sent.
+    /// Replaces the fields that were sent.
     pub fn update(&mut self, members: &SigningMembers, at: UnixMs) {
         if members.description.is_some() {
             self.description.clone_from(&members.description);
@@ -125,7 +125,7 @@ pub fn signing_arn(region: &str, account: &AccountId, id: &str) -> String {
     format!("arn:aws:lambda:{region}:{account}:code-signing-config:{id}")
 }
 
-/// Returns the error for a function that names a configuration which does not exist.
+/// Returns the error for a function that references a configuration which does not exist.
 pub fn signing_not_found(arn: &str) -> Error {
     Error::new(
         ErrorCode::CodeSigningConfigNotFound,

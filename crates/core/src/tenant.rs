@@ -13,7 +13,7 @@ use crate::error::{Error, ErrorCode, Result};
 use crate::function::FunctionConfig;
 use crate::ids::IdError;
 
-/// Name of the model's member that isolates tenants. Its only mode is `PER_TENANT`, so its presence
+/// Name of the model's field that isolates tenants. Its only mode is `PER_TENANT`, so its presence
 /// is enough.
 pub const TENANCY_CONFIG: &str = "TenancyConfig";
 
@@ -26,7 +26,7 @@ const ID_MAX_BYTES: usize = 256;
 pub struct TenantId(Arc<str>);
 
 impl TenantId {
-    /// Returns the id as the request had it.
+    /// Returns the id as sent in the request.
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -76,7 +76,7 @@ impl FunctionConfig {
     }
 }
 
-/// Refuses a feature that a function with isolated tenants cannot have. "This is incompatible with:
+/// Rejects a feature that a function with isolated tenants cannot have. "This is incompatible with:
 /// SnapStart, Provisioned Concurrency, Function URLs, Most Event sources". `what` is one of these,
 /// as the beginning of a sentence.
 pub fn check_shared(isolates_tenants: bool, what: &str) -> Result<()> {

@@ -1,6 +1,6 @@
 //! Published versions, aliases and provisioned concurrency of a function. This module has their
-//! types, the version that a name means, and the status of an allocation. The replicated state
-//! carries out their changes.
+//! types, qualifier resolution, and the status of an allocation. The replicated state applies their
+//! changes.
 
 use std::collections::BTreeMap;
 
@@ -16,10 +16,10 @@ use crate::signing::Signature;
 pub struct PublishedVersion {
     /// The snapshot. Its `generation` is the log index at which it was published.
     pub snapshot: FunctionVersion,
-    /// The generation of `$LATEST` that the version was made from.
+    /// The generation of `$LATEST` that the version was published from.
     pub source: u64,
     /// Whether the version can be invoked. The state follows that of `$LATEST` if `$LATEST` was
-    /// still being made.
+    /// still being created.
     pub state: State,
     /// The limits on the number of sandboxes, for a function with a capacity provider.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -32,7 +32,7 @@ pub struct PublishedVersion {
 pub struct Scaling {
     /// The number of sandboxes that are kept initialised: the version's provisioned concurrency.
     pub min: Option<u32>,
-    /// The highest number of sandboxes, busy or not. Gateways apply it to the reports of the
+    /// The maximum number of sandboxes, busy or not. Gateways apply it to the reports of the
     /// workers, so several gateways together may exceed it for a moment.
     pub max: Option<u32>,
 }
@@ -53,7 +53,7 @@ const WHOLE: u32 = 1_000_000_000;
 pub struct Weight(u32);
 
 impl Weight {
-    /// Makes a weight from a number from 0 to 1.
+    /// Creates a weight from a number from 0 to 1.
     pub fn new(share: f64) -> Result<Self, IdError> {
         if !(0.0..=1.0).contains(&share) {
             return Err(IdError::weight(&share.to_string()));
@@ -89,7 +89,7 @@ pub struct Alias {
 }
 
 impl Alias {
-    /// Returns the version for one invocation. `chance` is uniform over all values.
+    /// Returns the version for one invocation. `chance` is a uniformly distributed random number.
     pub fn route(&self, chance: u64) -> Version {
         let drawn = (u128::from(chance) * u128::from(WHOLE)) >> 64;
         let mut below = 0_u128;
@@ -159,7 +159,7 @@ impl Function {
         let resolved = self.provisioned.iter().filter_map(|(qualifier, wanted)| {
             match self.version_named(Some(qualifier))? {
                 Version::Number(n) => Some((n, wanted.requested)),
-                // The request for this was refused.
+                // The request for this was rejected.
                 Version::Latest => None,
             }
         });
@@ -203,7 +203,7 @@ impl Function {
         self.latest.generation.max(self.changed)
     }
 
-    /// Whether a creation or update is under way. Its end does not raise the index. Of two
+    /// Whether a creation or update is in progress. Its completion does not raise the index. Of two
     /// documents with the same [`Self::last_change`], the settled one is the newer.
     pub fn is_unsettled(&self) -> bool {
         self.state == State::Pending || self.update == UpdateStatus::InProgress
@@ -230,7 +230,7 @@ impl Function {
     }
 
     /// Returns the approximate size of the copied data in `$LATEST` and the published versions,
-    /// bytes. [`FunctionVersion::metadata_bytes`] leaves it out.
+    /// bytes. [`FunctionVersion::metadata_bytes`] excludes it.
     pub fn copied_bytes(&self) -> usize {
         let published = self.versions.values().map(|v| &v.snapshot);
         let all = std::iter::once(&self.latest).chain(published);
@@ -289,11 +289,11 @@ pub struct ProvisionedStatus {
 /// AWS's `Status` of an allocation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Allocation {
-    /// The sandboxes are being made.
+    /// The sandboxes are being created.
     InProgress,
     /// All sandboxes are ready.
     Ready,
-    /// The sandboxes cannot be made at present. The attempts continue.
+    /// The sandboxes cannot be created at the moment. The attempts continue.
     Failed,
 }
 

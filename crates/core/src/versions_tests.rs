@@ -1,5 +1,5 @@
-//! Tests of the version that a name means, the version that a random number picks, and the status
-//! of an allocation.
+//! Tests of qualifier resolution, the version that a random number picks, and the status of an
+//! allocation.
 
 use super::*;
 use crate::function::FunctionConfig;
@@ -114,9 +114,9 @@ fn copies_of_selectors_layers_and_signers_are_counted() {
     }
 }
 
-/// Controllers refuse a version by these numbers, and controllers of all releases have to answer
-/// alike. Other numbers need a new level of commands (`controller/src/state/command.rs`); below
-/// that level the old numbers stay.
+/// Controllers reject a version based on these numbers, and controllers of all releases have to
+/// agree. Other numbers need a new command level (`controller/src/state/command.rs`); below that
+/// level the old numbers stay.
 #[test]
 fn a_functions_document_is_counted_alike_in_every_release() {
     let mut f = function(&[1]);

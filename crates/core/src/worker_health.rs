@@ -1,7 +1,7 @@
-//! Worker health: a gateway's judgement whether a worker keeps up, from the worker's own answers.
-//! Only the platform's share counts. It is the time until an invocation is acknowledged as taken,
-//! or answered if it is short, and the regularity of heartbeats. The run time of a function is the
-//! user's matter and does not count.
+//! Worker health: a gateway's assessment of whether a worker keeps up, based on the worker's own
+//! responses. Only the platform's share counts. It is the time until an invocation is acknowledged,
+//! or until its response if it is short, and the regularity of heartbeats. The run time of a
+//! function is up to the user and does not count.
 //!
 //! ```text
 //!                slow, and it can be spared           well for a while
@@ -10,12 +10,12 @@
 //!       +------ cannot be spared any more ---+------------- slow -----------+
 //! ```
 //!
-//! The second rule here is the lease under which a worker begins invocations. A worker that was
-//! stopped finds old frames when it continues. Another worker may run their invocations sooner, or
-//! no client waits for them any more. So a worker begins an invocation only if the gateway answered
-//! a heartbeat that was sent within the lease. It refuses the frames that it reads without a lease,
-//! and a refused invocation surely did not run. A missing acknowledgement proves nothing: it may be
-//! on its way.
+//! The second rule here is the lease under which a worker starts invocations. A worker that was
+//! stopped finds old frames when it resumes. Another worker may run their invocations sooner, or no
+//! client waits for them any more. So a worker starts an invocation only if the gateway
+//! acknowledged a heartbeat that was sent within the lease. It rejects the frames that it reads
+//! without a lease, and a rejected invocation definitely did not run. A missing acknowledgement
+//! proves nothing: it may be on its way.
 //!
 //! The gateway sets the interval of the heartbeats, from the number of its workers
 //! ([`HeartbeatInterval`]). A thousand workers with ten heartbeats a second each would keep a core
@@ -31,19 +31,19 @@ pub const HEARTBEAT_MS: u64 = 100;
 /// within two seconds.
 const HEARTBEAT_MAX_MS: u64 = 500;
 
-/// The length of the lease, in heartbeats. A worker may begin invocations for this time after it
-/// sent the newest heartbeat that the gateway answered. With four, a short delay of the scheduler
-/// has no effect.
+/// The length of the lease, in heartbeats. A worker may start invocations for this time after it
+/// sent the newest heartbeat that the gateway acknowledged. With four, a short scheduler delay has
+/// no effect.
 const LEASE_HEARTBEATS: u64 = 4;
 
 /// The lease at the shortest time between heartbeats, milliseconds.
 pub const LEASE_MS: u64 = HEARTBEAT_MS * LEASE_HEARTBEATS;
 
-/// The highest number of heartbeats that a gateway reads a second, as long as [`HEARTBEAT_MAX_MS`]
-/// allows it. They take a tenth of a core, answers included.
+/// The maximum number of heartbeats that a gateway reads per second, as long as
+/// [`HEARTBEAT_MAX_MS`] allows it. They take a tenth of a core, replies included.
 const HEARTBEATS_PER_S: u64 = 2_000;
 
-/// The interval of a worker's heartbeats to a gateway, and the lease that an answer gives.
+/// The interval of a worker's heartbeats to a gateway, and the lease that a reply grants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HeartbeatInterval {
     /// The time between two heartbeats, milliseconds.
@@ -73,8 +73,8 @@ impl HeartbeatInterval {
         Self::of_interval(wanted.clamp(HEARTBEAT_MS, HEARTBEAT_MAX_MS))
     }
 
-    /// Returns the interval for a gateway's request. A gateway of an earlier release sends 0. A
-    /// value out of range is moved into the range.
+    /// Returns the interval for a gateway's request. A gateway of an earlier release sends 0. An
+    /// out-of-range value is clamped.
     pub fn requested(interval_ms: u64) -> Self {
         Self::of_interval(interval_ms.clamp(HEARTBEAT_MS, HEARTBEAT_MAX_MS))
     }
@@ -83,7 +83,7 @@ impl HeartbeatInterval {
 /// The time that a gateway waits beyond the lease, because clocks differ. Milliseconds.
 const LEASE_MARGIN_MS: u64 = 100;
 
-/// The lag from which on a worker is slow, however slow the others are. Milliseconds.
+/// The lag at or above which a worker is slow, however slow the others are. Milliseconds.
 const SLOW_MS: u64 = 250;
 
 /// The lag below which a worker is not slow, however much faster the others are. Milliseconds.
@@ -92,8 +92,8 @@ const OUTLIER_MIN_MS: u64 = 50;
 /// The factor by which a slow worker lags more than the median of the others.
 const OUTLIER_FACTOR: u64 = 5;
 
-/// The number of recently measured workers from which on their usual delay is known. A few slow
-/// workers cannot set it then.
+/// The minimum number of recently measured workers needed to know their usual delay, so that a few
+/// slow workers cannot determine it.
 const USUAL_WORKERS_MIN: usize = 8;
 
 /// The time for which the delay of an acknowledgement counts as recent, milliseconds.
@@ -102,27 +102,27 @@ const RECENT_MS: u64 = 1_000;
 /// The largest lag that the usual delay can excuse, milliseconds.
 const EXCUSED_MAX_MS: u64 = 1_000;
 
-/// The time that an ejected worker must be well before it is probed, milliseconds. The time doubles
-/// with every relapse.
+/// The time that an ejected worker must be healthy before it is probed, milliseconds. The time
+/// doubles with every relapse.
 const REST_MS: u64 = 250;
 
-/// The longest such time, milliseconds.
+/// The upper bound of that time, in milliseconds.
 const REST_MAX_MS: u64 = 8_000;
 
-/// The time that a worker must be well while it is probed, before the gateway trusts it again.
+/// The time that a worker must be healthy while it is probed, before the gateway trusts it again.
 /// Milliseconds.
 const PROBE_MS: u64 = 500;
 
-/// The time that a worker must be well before its relapses are forgotten, milliseconds.
+/// The time that a worker must be healthy before its relapses are forgotten, milliseconds.
 const FORGIVEN_AFTER_MS: u64 = 30_000;
 
-/// The time between two checks of a worker's begun invocations, milliseconds. A check acknowledges
-/// the invocations that were there at the last check and are not answered. A shorter invocation is
-/// acknowledged by its answer alone.
+/// The time between two checks of a worker's started invocations, milliseconds. A check
+/// acknowledges the invocations that were there at the last check and have no response yet. A
+/// shorter invocation is acknowledged only by its response.
 pub const TAKEN_LOOK_MS: u64 = 4;
 
 // A healthy worker acknowledges within two checks. That lag is too small for another worker to look
-// slow beside it.
+// slow by comparison.
 const _: () = assert!(2 * TAKEN_LOOK_MS * OUTLIER_FACTOR < OUTLIER_MIN_MS);
 
 /// The health of a worker, which decides whether a gateway sends to it.
@@ -137,22 +137,22 @@ pub enum WorkerHealth {
     Ejected,
 }
 
-/// A gateway's measurements of a worker's answers on one stream. Averages are kept in sixteenths of
-/// a millisecond.
+/// A gateway's measurements of a worker's response times on one stream. Averages are kept in
+/// sixteenths of a millisecond.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Answers {
     heard_at: MonotonicMs,
     /// The time of the last heartbeat. `None` before the first: a worker of an earlier release
     /// sends none and acknowledges nothing.
     heartbeat_at: Option<MonotonicMs>,
-    /// The end of the longest lease that an answer gave.
+    /// The end of the longest lease that a reply granted.
     lease_until: MonotonicMs,
-    /// The intervals in the answers before and after the newest heartbeat. The worker may follow
+    /// The intervals in the replies before and after the newest heartbeat. The worker may follow
     /// either.
     intervals: [HeartbeatInterval; 2],
     lateness: u64,
     taken: u64,
-    /// Whether acknowledgements came since the last heartbeat.
+    /// Whether acknowledgements arrived since the last heartbeat.
     is_sampled: bool,
     /// The time of the last acknowledgement, and its delay in milliseconds.
     last_delay: Option<(MonotonicMs, u64)>,
@@ -173,18 +173,18 @@ impl Answers {
         }
     }
 
-    /// Notes that any frame came.
+    /// Records that a frame arrived.
     pub fn on_heard(&mut self, now: MonotonicMs) {
         self.heard_at = now;
     }
 
-    /// Notes a heartbeat. The gateway answers it at once and asks for this interval.
+    /// Records a heartbeat. The gateway replies immediately and requests this interval.
     pub fn on_heartbeat(&mut self, interval: HeartbeatInterval, now: MonotonicMs) {
         if let Some(before) = self.heartbeat_at {
             let late = now.since(before).saturating_sub(self.late_after_ms());
             self.lateness = average(self.lateness, late, 4);
         }
-        // A worker that gets no invocations is not measured, and its old measurements fade.
+        // A worker that gets no invocations is not measured, and its old measurements decay.
         if !std::mem::take(&mut self.is_sampled) {
             self.taken = average(self.taken, 0, 4);
         }
@@ -203,7 +203,7 @@ impl Answers {
         interval_ms + interval_ms.saturating_sub(HEARTBEAT_MS) / 2
     }
 
-    /// Notes the time from sending an invocation to its acknowledgement, milliseconds.
+    /// Records the time from sending an invocation to its acknowledgement, milliseconds.
     pub fn on_taken(&mut self, after_ms: u64) {
         self.taken = average(self.taken, after_ms, 8);
         self.is_sampled = true;
@@ -216,8 +216,8 @@ impl Answers {
         (now.since(at) < RECENT_MS).then_some(delay_ms)
     }
 
-    /// Notes the time from sending an invocation to its answer, without an acknowledgement before.
-    /// The run time of the function is not a lag.
+    /// Records the time from sending an invocation to its response, when there was no earlier
+    /// acknowledgement. The run time of the function does not count as lag.
     pub fn on_answered(&mut self, after_ms: u64, ran_ms: u64) {
         self.on_taken(after_ms.saturating_sub(ran_ms));
     }
@@ -227,13 +227,13 @@ impl Answers {
         self.heartbeat_at.is_some()
     }
 
-    /// Whether the worker can no longer begin the invocations that it has not been given yet. Its
-    /// lease is over, in any state of the worker and of the network.
+    /// Whether the worker can no longer start the invocations that it has not been given yet. Its
+    /// lease has expired, in any state of the worker and of the network.
     pub fn is_lease_over(&self, now: MonotonicMs) -> bool {
         self.sends_heartbeats() && now.0 >= self.lease_until.plus(LEASE_MARGIN_MS).0
     }
 
-    /// Returns the worker's lag behind its expected answers, milliseconds. `oldest_untaken_ms` is
+    /// Returns the worker's lag behind its expected responses, milliseconds. `oldest_untaken_ms` is
     /// the age of the oldest invocation that was sent in full and is not acknowledged.
     pub fn lag_ms(&self, oldest_untaken_ms: u64, now: MonotonicMs) -> u64 {
         if !self.sends_heartbeats() {
@@ -253,17 +253,17 @@ fn average(before: u64, sample_ms: u64, weight: u64) -> u64 {
     (before.saturating_mul(weight - 1)).saturating_add(sample) / weight
 }
 
-/// The lease that the answers of one gateway give, on the worker's clock.
+/// The lease that one gateway's heartbeat replies grant, on the worker's clock.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Lease(Option<MonotonicMs>);
 
 impl Lease {
-    /// Notes that the gateway answered the heartbeat of `sent_at`.
+    /// Records that the gateway replied to the heartbeat sent at `sent_at`.
     pub fn on_answer(&mut self, sent_at: MonotonicMs, interval: HeartbeatInterval) {
         self.0 = self.0.max(Some(sent_at.plus(interval.lease_ms)));
     }
 
-    /// Whether a worker may begin an invocation that it reads at `now`.
+    /// Whether a worker may start an invocation that it reads at `now`.
     pub fn holds(self, now: MonotonicMs) -> bool {
         self.0.is_some_and(|until| now.0 < until.0)
     }
@@ -272,7 +272,7 @@ impl Lease {
 /// A worker's health and its history.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Record {
-    /// The present health.
+    /// The current health.
     pub health: WorkerHealth,
     since: MonotonicMs,
     /// The time since when the worker has not been slow.
@@ -280,12 +280,12 @@ pub struct Record {
     relapses: u32,
 }
 
-/// A worker for the next judgement.
+/// A worker's inputs to the next health evaluation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Case {
     /// The worker.
     pub worker: NodeId,
-    /// The record after the last judgement.
+    /// The record after the last evaluation.
     pub record: Record,
     /// See [`Answers::lag_ms`].
     pub lag_ms: u64,
@@ -293,9 +293,9 @@ pub struct Case {
     pub recent_delay_ms: Option<u64>,
 }
 
-/// Judges all connected workers of a gateway. At most half of them are ejected, those with the
-/// largest lag. So a fault of the gateway or of the whole network ejects no worker for long, and a
-/// single worker always gets invocations.
+/// Evaluates all connected workers of a gateway. At most half of them are ejected, those with the
+/// largest lag. So a failure of the gateway or of the whole network ejects no worker for long, and
+/// a single worker always gets invocations.
 pub fn judge(cases: &mut [Case], now: MonotonicMs) {
     cases.sort_by_key(|case| (std::cmp::Reverse(case.lag_ms), case.worker));
     let lags: Vec<u64> = cases.iter().map(|case| case.lag_ms).collect();
@@ -317,10 +317,10 @@ pub fn judge(cases: &mut [Case], now: MonotonicMs) {
     }
 }
 
-/// Returns the lag below which no worker is slow, because the workers at work are all that late. The
-/// gateway or the network is overloaded then. Idle workers have no lag, so each worker would look slow
-/// beside them as soon as it gets an invocation. Its ejection would move permits and start sandboxes,
-/// which adds to the load.
+/// Returns the lag below which no worker is slow, because the busy workers are all that late. The
+/// gateway or the network is overloaded then. Idle workers have no lag, so each worker would look
+/// slow compared to them as soon as it gets an invocation. Its ejection would move permits and
+/// start sandboxes, which adds to the load.
 fn excused_ms(cases: &[Case]) -> u64 {
     let mut delays: Vec<u64> = cases.iter().filter_map(|c| c.recent_delay_ms).collect();
     if delays.len() < USUAL_WORKERS_MIN {
@@ -337,8 +337,8 @@ fn is_slow(lags: &[u64], index: usize) -> bool {
     if lag >= SLOW_MS {
         return true;
     }
-    // This is the better one of the two in the middle of the others: of two others, one may be slow
-    // as well.
+    // This is the better of the two median values of the others: with two others, one of them may
+    // be slow as well.
     let middle = (lags.len() - 1) / 2;
     let Some(median) = lags.get(if middle < index { middle } else { middle + 1 }) else {
         return false;
@@ -377,8 +377,8 @@ impl Record {
         }
     }
 
-    /// Lets a worker have invocations. `cannot_be_spared` says that the worker is slow, or was
-    /// lately, but the others are worse.
+    /// Lets a worker receive invocations. `cannot_be_spared` says that the worker is slow, or was
+    /// recently, but the others are worse.
     fn admit(&mut self, cannot_be_spared: bool, now: MonotonicMs) {
         let next = match self.health {
             _ if cannot_be_spared => WorkerHealth::Healthy,

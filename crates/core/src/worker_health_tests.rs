@@ -1,4 +1,4 @@
-//! Tests of the judgements, as tables, and of a worker's ejection and return.
+//! Table-driven tests of health evaluation, and tests of a worker's ejection and return.
 
 use proptest::prelude::*;
 
@@ -16,7 +16,7 @@ fn cases(lags: &[u64]) -> Vec<Case> {
         .collect()
 }
 
-/// Returns the ids of the ejected workers after one judgement.
+/// Returns the ids of the ejected workers after one evaluation.
 fn ejected(lags: &[u64]) -> Vec<u64> {
     let mut cases = cases(lags);
     judge(&mut cases, MonotonicMs(0));
@@ -84,7 +84,7 @@ fn the_delay_of_an_acknowledgement_counts_for_a_second() {
     assert_eq!(answers.recent_delay_ms(MonotonicMs(1_500)), None);
 }
 
-/// Two workers that are judged every 50 ms. The second has a given lag.
+/// Two workers that are evaluated every 50 ms. The second has a given lag.
 struct Two {
     cases: Vec<Case>,
     now: MonotonicMs,
@@ -156,7 +156,7 @@ fn only_a_worker_with_heartbeats_can_lag() {
     assert_eq!(answers.lag_ms(260, MonotonicMs(1_010)), 260);
 }
 
-/// A worker without enough CPU time answers late, although it answers.
+/// A worker without enough CPU time still responds, but late.
 #[test]
 fn late_answers_show_in_the_averages_and_fade() {
     let mut answers = Answers::new(MonotonicMs(0));
@@ -176,7 +176,7 @@ fn late_answers_show_in_the_averages_and_fade() {
     assert!(answers.lag_ms(0, now) < 5, "{answers:?}");
 }
 
-/// Short invocations are acknowledged by their answers alone.
+/// Short invocations are acknowledged only by their responses.
 #[test]
 fn answers_that_come_late_show_and_the_time_of_the_function_does_not() {
     let (late, long) = ((120, 2), (120, 120));
@@ -213,8 +213,8 @@ proptest! {
         }
     }
 
-    /// The most important property: an invocation is never both given to another worker and begun
-    /// later. It holds for any delays of heartbeats, answers and frames, and for any intervals.
+    /// The most important property: an invocation is never both given to another worker and started
+    /// later. It holds for any delays of heartbeats, replies and frames, and for any intervals.
     /// Real time is the gateway's clock; the worker's clock has an offset.
     #[test]
     fn an_invocation_given_to_another_worker_never_begins_here(
@@ -284,7 +284,7 @@ fn table_of_intervals() {
     }
 }
 
-/// A slower interval is neither lateness nor silence. A stopped worker is still found within two
+/// A slower interval is neither lateness nor silence. A stopped worker is still detected within two
 /// seconds.
 #[test]
 fn the_lag_depends_on_the_heartbeat_interval() {
@@ -300,8 +300,8 @@ fn the_lag_depends_on_the_heartbeat_interval() {
     assert!(answers.lag_ms(0, now.plus(2 * SLOW_MS)) >= SLOW_MS);
 }
 
-/// On a busy machine no heartbeat comes for a moment. Only a few of many workers had to send one in
-/// that time.
+/// On a busy machine no heartbeat arrives for a moment. Only a few of many workers had to send one
+/// in that time.
 #[test]
 fn a_moment_without_heartbeats_ejects_nobody_at_a_slow_interval() {
     let interval = HeartbeatInterval::of_workers(1_000);

@@ -1,10 +1,10 @@
 //! The admission protocol under faults: lost, repeated and reordered messages, worker crashes,
-//! partitions and leader changes with a deposed leader that goes on. Limits change, and clocks run
-//! at different rates. The real table, leader and worker halves run. Network, log and clocks are
-//! simulated (`permits/world.rs`). One seed gives one run. Each promise is a sentence in
+//! partitions and leader changes with a deposed leader that keeps running. Limits change, and
+//! clocks run at different rates. It runs the real table, leader and worker code. Network, log and
+//! clocks are simulated (`permits/world.rs`). One seed gives one run. Each guarantee is stated in
 //! `permits/invariants.rs`.
 //!
-//! A simulation that finds nothing proves nothing. So each safeguard is taken away in turn
+//! A simulation that finds nothing proves nothing. So each safeguard is disabled in turn
 //! ([`Sabotage`]), and the same invariants must then fail.
 
 #[path = "permits/invariants.rs"]
@@ -67,7 +67,7 @@ mod tests {
         assert_eq!(log(7), log(7));
     }
 
-    /// Returns the first seed with which an invariant fails, as the safeguard is missing.
+    /// Returns the first seed with which an invariant fails, because the safeguard is missing.
     fn first_to_notice(sabotage: Sabotage) -> Option<u64> {
         (0..200).find(|seed| run(*seed, sabotage).is_err())
     }

@@ -17,14 +17,14 @@ use time::format_description::well_known::Rfc3339;
 
 use crate::{Caller, Directory, Identity, Record, Tags};
 
-/// The permissions of the account itself. They are those of its federated users, too, as far as the
-/// policies of their sessions allow.
+/// The permissions of the account itself. Its federated users have them too, limited by their
+/// session policies.
 static ALL: LazyLock<Policy> = LazyLock::new(|| {
     let all = r#"{"Statement":{"Effect":"Allow","Action":"*","Resource":"*"}}"#;
     Policy::of_identity(all).expect("the text is a policy")
 });
 
-/// An action that a caller wants to carry out.
+/// An action that a caller wants to perform.
 #[derive(Clone, Copy, Debug)]
 pub struct AccessRequest<'a> {
     /// The action, such as `lambda:InvokeFunction`.
@@ -35,15 +35,15 @@ pub struct AccessRequest<'a> {
     pub policy: Option<&'a Policy>,
     /// Whether the resource belongs to the caller's account.
     pub is_own: bool,
-    /// The condition keys of this request alone, with names in lower case.
+    /// The condition keys specific to this request, with names in lower case.
     pub context: &'a [(&'a str, &'a str)],
     /// The cluster's region.
     pub region: &'a str,
-    /// The present time.
+    /// The current time.
     pub unix_ms: u64,
 }
 
-/// Checks that a caller may carry out an action. The error is `AccessDenied` with AWS's text, or
+/// Checks that a caller may perform an action. The error is `AccessDenied` with AWS's message, or
 /// `Unavailable` while some of the caller's policies are not known yet.
 pub fn check(
     directory: &Directory,
@@ -64,7 +64,7 @@ pub fn check(
         let text = "Not all policies of the caller are known here yet. Try again.";
         Error::new(ErrorCode::Unavailable, text)
     })?;
-    // A service has no policies of its own, so the resource's policy alone decides, in any account.
+    // A service has no policies of its own, so only the resource's policy decides, in any account.
     let is_service = matches!(caller.identity, Identity::Service { .. });
     let mut identity = read(&rights.identity);
     if let Identity::Federated { user: None, .. } = caller.identity {
@@ -122,8 +122,8 @@ fn explain(policies: &[(&str, &Policy)], effect: Effect, request: &Request<'_>) 
     })
 }
 
-/// Whether the resource's policy alone allows the action to the caller. This decides about the
-/// callers that a role trusts, and about other accounts.
+/// Whether the resource policy alone allows the caller to perform the action. Used for role trust
+/// policies and for cross-account access.
 pub fn is_let(directory: &Directory, caller: &Caller, access: &AccessRequest<'_>) -> bool {
     let policy = access
         .policy
@@ -185,7 +185,7 @@ fn read(records: &[Arc<Record>]) -> Vec<&Policy> {
     all.collect()
 }
 
-/// The records of all policies that decide about a caller. A deleted policy allows nothing.
+/// The records of all policies that apply to a caller. A deleted policy allows nothing.
 struct Rights<'c> {
     identity: Vec<Arc<Record>>,
     boundary: Option<Vec<Arc<Record>>>,
@@ -193,7 +193,7 @@ struct Rights<'c> {
 }
 
 impl<'c> Rights<'c> {
-    /// Collects the records. `None`: some of them are not known yet.
+    /// Collects the records. Returns `None` if some of them are not known yet.
     fn of(directory: &Directory, caller: &'c Caller) -> Option<Self> {
         let account = &caller.account;
         let identity = identity(directory, caller);
@@ -211,7 +211,7 @@ impl<'c> Rights<'c> {
                 let arns = policies.arns.iter();
                 let named = arns.filter_map(|arn| directory.policy(account, arn));
                 let named: Vec<_> = named.collect();
-                // A policy that may still arrive might deny.
+                // A policy that has not arrived yet might deny the request.
                 if named.len() < policies.arns.len() && !directory.is_complete() {
                     return None;
                 }
@@ -234,7 +234,7 @@ impl<'c> Rights<'c> {
         })
     }
 
-    /// Returns all policies with their names, in the order in which denials are looked for.
+    /// Returns all policies with their names, in the order in which they are checked for denials.
     fn named_policies<'a>(&'a self, resource: Option<&'a Policy>) -> Vec<(&'a str, &'a Policy)> {
         let named =
             |records: &'a [Arc<Record>]| records.iter().flat_map(|one| one.named_policies());
@@ -270,7 +270,7 @@ impl Facts {
         facts.add("aws:currenttime", date(unix_ms));
         facts.add("aws:epochtime", (unix_ms / 1_000).to_string());
         // Many policies deny `{"Bool":{"aws:SecureTransport":"false"}}`. Gateways speak HTTP behind
-        // the operator's proxy, so the operator alone decides on TLS. Such a denial would refuse
+        // the operator's proxy, so the operator alone decides on TLS. Such a denial would reject
         // every request.
         facts.add("aws:securetransport", "true");
         facts.add("aws:requestedregion", region);
@@ -307,7 +307,7 @@ impl Facts {
         if caller.issued_ms.is_some() {
             facts.add("aws:multifactorauthpresent", "false");
         }
-        // 0: the token does not contain the time.
+        // 0 means that the token does not contain the time.
         if let Some(issued_ms) = caller.issued_ms.filter(|at_ms| *at_ms > 0) {
             facts.add("aws:tokenissuetime", date(issued_ms));
         }
@@ -350,7 +350,7 @@ impl Facts {
         self.add(format!("{of}/{}", tag.to_ascii_lowercase()), value);
     }
 
-    /// Adds a tag that the request gives.
+    /// Adds a tag from the request.
     pub fn add_request_tag(&mut self, tag: &str, value: &str) {
         self.add_tag("aws:requesttag", tag, value);
         self.add("aws:tagkeys", tag);

@@ -1,4 +1,4 @@
-//! Tests of decisions about callers, and of the condition keys of requests.
+//! Tests of authorization decisions, and of the condition keys of requests.
 
 use hearth_core::iam::{IamEntity, IamKind, PolicyVersion, Rights};
 use hearth_core::ids::UnixMs;
@@ -95,8 +95,8 @@ fn a_session_has_its_own_tags_and_a_source_identity() {
     assert!(!context.contains(&("aws:principaltag/team", "red")));
 }
 
-/// AWS always sets these keys. If a key were absent, the policies that deny by it would have no
-/// effect.
+/// AWS always sets these keys. If a key were absent, the policies that deny based on it would have
+/// no effect.
 #[test]
 fn callers_are_no_services_and_sessions_have_no_second_factor() {
     let with_key = Caller {

@@ -14,15 +14,15 @@ use crate::principals::passed_roles;
 use crate::{Context, Error, Judge, Members, Permissions, Question, Scope, Service};
 
 /// The function that names the resources of a request, by ARN. Its arguments are the scope, the
-/// operation and the members of the input. Policies are asked for each of the resources. An empty
-/// list stands for `*`. If AWS requires a resource for the action, each `Deny` of the service's
-/// resources then applies.
+/// operation and the members of the input. Policies are evaluated for each of the resources. An
+/// empty list stands for `*`. If AWS requires a resource for the action, each `Deny` of the
+/// service's resources then applies.
 pub type Resources = fn(Scope<'_>, &str, &Map<String, Value>) -> Vec<String>;
 
-/// The function that checks the permission for a request of a service with rules of its own. It
-/// replaces the question about each of the [`Resources`]. It may run again with more condition keys.
+/// The function that authorizes requests for a service with custom rules. It replaces the default
+/// check on each of the [`Resources`]. It may run again with more condition keys.
 pub type Authorize = for<'a> fn(&'a Context, &'static Operation, &'a Members) -> Checked<'a>;
-/// The end of that check.
+/// The future that a custom authorization function returns.
 pub type Checked<'a> = Pin<Box<dyn Future<Output = Result<(), Error>> + Send + 'a>>;
 
 /// The function that reads the tags of one of the service's resources, in the context of its owner.
@@ -37,7 +37,8 @@ pub(crate) struct AccessRules {
     authorize: Option<Authorize>,
     keys: ConditionKeys,
     tags: Option<ReadTags>,
-    /// The operation that tags, by each operation that needs its permission to create with tags.
+    /// Maps each create operation to the tagging operation whose permission it needs if the request
+    /// has tags.
     tag_on_create: BTreeMap<&'static str, &'static str>,
 }
 
@@ -54,14 +55,14 @@ impl AccessRules {
 }
 
 impl Service {
-    /// Checks permissions by rules of the service's own.
+    /// Sets a custom authorization function.
     #[must_use]
     pub fn authorizing(mut self, authorize: Authorize) -> Self {
         self.access.authorize = Some(authorize);
         self
     }
 
-    /// Sets the service's condition keys. Those that AWS has beside them are unknown.
+    /// Sets the service's condition keys. Any other keys that AWS has are treated as unknown.
     #[must_use]
     pub fn with_keys(mut self, keys: ConditionKeys) -> Self {
         self.access.keys = keys;
@@ -93,7 +94,7 @@ impl Service {
         }
     }
 
-    /// Returns the tags of a resource, if it is one of this service.
+    /// Returns the tags of a resource, if it belongs to this service.
     ///
     /// # Errors
     /// The documents cannot be read.
@@ -153,7 +154,7 @@ impl Service {
         members: &Members,
     ) -> Result<(), Error> {
         let service = self.namespace();
-        // Their operations are about roles, and do not give them to a service.
+        // Their operations are about roles, and do not pass them to a service.
         if matches!(service, "iam" | "sts") {
             return Ok(());
         }

@@ -1,4 +1,4 @@
-//! The proven identity of a caller. `authority` decides about the caller's permissions.
+//! The authenticated identity of a caller. `authority` evaluates the caller's permissions.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ pub struct Caller {
     pub identity: Identity,
     /// The source address of the request, for conditions.
     pub source: Option<IpAddr>,
-    /// The time at which the request's session token was made. Lasting credentials have none.
+    /// The time at which the request's session token was issued. Long-term credentials have none.
     pub issued_ms: Option<u64>,
 }
 
@@ -25,7 +25,7 @@ pub struct Caller {
 pub enum Identity {
     /// No identity: an unsigned request, or work that a service has not given an identity yet.
     Anonymous,
-    /// The account itself, by the operator's credentials.
+    /// The account itself, using the operator's credentials.
     Root,
     /// A user, by an access key or a session.
     User {
@@ -46,18 +46,18 @@ pub enum Identity {
         id: String,
         /// Name of the session.
         session: String,
-        /// The policies that the session was made with. They must allow an action, too.
+        /// The policies that the session was created with. They must allow an action, too.
         policies: Option<Arc<SessionPolicies>>,
         /// The session's own tags, and its source identity.
         attributes: Arc<SessionAttributes>,
     },
-    /// A federated user. Its session was made by a user or by the account itself.
+    /// A federated user. Its session was created by a user or by the account itself.
     Federated {
         /// Name of the federated user.
         name: String,
-        /// Name of the user who made the session. `None`: the account itself.
+        /// Name of the user who created the session. `None`: the account itself.
         user: Option<String>,
-        /// The policies that the session was made with. They must allow an action, too.
+        /// The policies that the session was created with. They must allow an action, too.
         policies: Arc<SessionPolicies>,
         /// The session's own tags.
         attributes: Arc<SessionAttributes>,

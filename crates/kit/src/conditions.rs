@@ -1,9 +1,9 @@
-//! The condition keys of a request: its tags, the members that policies can test, and the tags of its
-//! resources.
+//! The condition keys of a request: its tags, the members that policies can test, and the tags of
+//! its resources.
 //!
-//! [`Service::authorize`](crate::Service::authorize) adds them to every question that a service asks.
-//! The tags of a resource may need IO. So they are unknown at first, which never grants access, and
-//! are read only if the request is then denied.
+//! [`Service::authorize`](crate::Service::authorize) adds them to every authorization query that a
+//! service makes. The tags of a resource may need IO. So they are unknown at first, which never
+//! grants access, and are read only if the request is then denied.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -36,14 +36,15 @@ const TAG_MEMBERS: [&str; 6] = [
     "UserPoolTags",
     "TagSpecifications.Tags",
 ];
-/// The most resources of one request whose tags are read. `DeleteAlarms` has 100.
+/// The maximum number of resources per request whose tags are read. `DeleteAlarms` has 100.
 const RESOURCES_MAX: usize = 128;
 
-/// The most evaluations of policies for one request, which is authorized before its lists are validated.
+/// The maximum number of policy evaluations for one request, which is authorized before its lists
+/// are validated.
 const QUESTIONS_MAX: usize = 10_000;
 
-/// The most values of one member that become condition keys. Every policy denies a request with that
-/// many, so no value that is left out can matter.
+/// The maximum number of values of one member that become condition keys. Every policy denies a
+/// request with that many, so no value that is left out can matter.
 const VALUES_MAX: usize = 10_000;
 
 /// Returns the values at a path of members, at most [`VALUES_MAX`].
@@ -109,7 +110,7 @@ fn add_request_tags(facts: &mut Facts, tags: &Value, is_map: bool) {
     }
 }
 
-/// Whether a request gives tags to the resource that it creates.
+/// Whether a request sets tags on the resource that it creates.
 pub(crate) fn has_tags(input: &Map<String, Value>) -> bool {
     let mut all = TAG_MEMBERS.iter().flat_map(|path| values_at(input, path));
     all.any(|tags| tags.as_object().is_some_and(|tags| !tags.is_empty()))
@@ -128,9 +129,9 @@ pub(crate) struct RequestPermissions {
 struct ResourceTags {
     /// The keys with the tags of each resource that was looked up.
     loaded: BTreeMap<String, Facts>,
-    /// The resource of the last question that was denied without its tags.
+    /// The resource of the last query that was denied without its tags.
     wanted: Option<String>,
-    /// The number of questions so far.
+    /// The number of authorization queries so far.
     questions: usize,
 }
 
@@ -164,7 +165,7 @@ impl RequestPermissions {
             .unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Reads the tags that the last denied question lacked. Returns whether to ask again.
+    /// Reads the tags that the last denied query lacked. Returns whether to retry.
     pub(crate) async fn load_tags(&self, cx: &Context) -> Result<bool, Error> {
         let wanted = self.resources().wanted.take();
         let Some(resource) = wanted.filter(|_| self.resources().loaded.len() < RESOURCES_MAX)
@@ -225,7 +226,7 @@ impl Judge for RequestPermissions {
 }
 
 impl Context {
-    /// Checks a permission that a handler needs beside that for its operation. Unlike
+    /// Checks a permission that a handler needs in addition to the one for its operation. Unlike
     /// [`Permissions::ask`], this reads the resource's tags if policies need them.
     ///
     /// # Errors

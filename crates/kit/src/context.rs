@@ -16,13 +16,13 @@ use crate::{
     Call, Caller, ClusterNames, Error, Failure, Permissions, Platform, Scope, Watched, journal,
 };
 
-/// The number of transactions that are tried before a request is refused. Each conflict means that
-/// another writer was faster.
+/// The maximum transaction attempts before a request is rejected. Each conflict means that another
+/// writer was faster.
 const ATTEMPTS: usize = 20;
-/// Documents in a page of [`Context::each`].
+/// The page size of [`Context::each`].
 const SCANNED: usize = 200;
 
-/// The facts about a request that answers contain.
+/// The request metadata that responses may include.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Asked {
     /// Id of the request.
@@ -40,13 +40,14 @@ pub struct Context {
     pub caller: Caller,
     /// The caller's permissions.
     pub permissions: Permissions,
-    /// The request itself.
+    /// The request metadata.
     pub asked: Asked,
     /// The region of the cluster, as in ARNs.
     pub region: Arc<str>,
     /// The platform.
     pub platform: Arc<dyn Platform>,
-    /// The name under which a journal notes what this request makes. [`Context::undo`] reads it.
+    /// The name under which a journal records what this request creates. [`Context::undo`] reads
+    /// it.
     pub journal: Option<Arc<str>>,
 }
 
@@ -56,8 +57,8 @@ impl Context {
         &self.caller.account
     }
 
-    /// Whether a domain is one at which clients reach the cluster itself. No account may have it, since
-    /// it would get the requests of the others.
+    /// Whether a domain is one at which clients reach the cluster itself. No account may have it,
+    /// since it would get other accounts' requests.
     pub fn is_of_cluster(&self, domain: &str) -> bool {
         let host = |address: &str| {
             let host = address.split_once("://").map_or(address, |(_, host)| host);
@@ -83,21 +84,21 @@ impl Context {
         domain.parse::<IpAddr>().is_ok() || own.iter().any(covers)
     }
 
-    /// Returns the part of this node that a service alone uses.
+    /// Returns a service-specific component of this node.
     ///
     /// # Panics
-    /// The node was made without the part. A test starts each node.
+    /// The node was built without the component. Tests start every kind of node.
     pub fn part<T: Send + Sync + 'static>(&self) -> &T {
         let part = self.platform.parts().get::<T>();
         part.expect("a node is made with the parts of its services")
     }
 
-    /// Calls an operation that a tenant's template, integration or schedule names, with the caller's
-    /// permissions. `input` and the result are objects with the members by their names. All other calls
-    /// use [`Self::send`].
+    /// Calls an operation that a tenant's template, integration or schedule names, with the
+    /// caller's permissions. `input` and the result are objects with the members by their names.
+    /// All other calls use [`Self::send`].
     ///
     /// # Errors
-    /// Those of the operation.
+    /// The operation fails.
     pub async fn call(
         &self,
         service: &str,
@@ -131,7 +132,7 @@ impl Context {
         self.scope().arn(service, resource)
     }
 
-    /// Returns the time of the request in the form of AWS's JSON.
+    /// Returns the time of the request as an AWS JSON timestamp.
     pub fn now(&self) -> Timestamp {
         timestamp(self.platform.unix_ms())
     }
@@ -170,7 +171,7 @@ impl Context {
             for (key, document) in page.documents {
                 found.push(Found::read(key, document)?);
             }
-            // A page ends early where documents are large.
+            // A page ends early when documents are large.
             let last = found.last().map(|last: &Found<T>| last.name.as_str());
             let read = last.and_then(|last| names.iter().position(|name| *name == last));
             let Some(read) = read.filter(|_| page.more) else {
@@ -181,13 +182,13 @@ impl Context {
         }
     }
 
-    /// Returns a watched document as this node last heard of it, without IO.
+    /// Returns a watched document from this node's mirror, without IO.
     pub fn watched<T: Watched>(&self, name: &str) -> Option<Arc<T::View>> {
         self.platform.mirror().get::<T>(self.account(), name)
     }
 
-    /// Reads the documents after the name `after` with names that begin with `prefix`, by name. The
-    /// second value says whether there are more.
+    /// Reads the documents after the name `after` with names that start with `prefix`, in name
+    /// order. The second value says whether there are more.
     pub async fn scan<T: Stored>(
         &self,
         prefix: &str,
@@ -206,8 +207,8 @@ impl Context {
         Ok((found.collect::<Result<_, _>>()?, page.more))
     }
 
-    /// Visits all documents with names that begin with `prefix`, by name. Reads them in pages, so
-    /// that one page at a time is in memory.
+    /// Visits all documents with names that start with `prefix`, in name order. Reads them in
+    /// pages, so that one page at a time is in memory.
     pub async fn each<T: Stored>(
         &self,
         prefix: &str,
@@ -224,13 +225,13 @@ impl Context {
         }
     }
 
-    /// One empty transaction.
+    /// Returns an empty transaction.
     pub fn plan(&self) -> Plan {
         Plan::new(self.account().clone())
     }
 
-    /// Returns empty transactions, for a handler that reads, decides and commits until no other
-    /// writer was faster:
+    /// Yields one empty transaction per attempt, for a handler that retries its read-modify-write
+    /// after conflicts:
     ///
     /// ```text
     /// for mut plan in cx.attempts() {
@@ -247,11 +248,11 @@ impl Context {
         (0..ATTEMPTS).map(move |_| Plan::new(account.clone()))
     }
 
-    /// Carries out a transaction. Returns `false` if a document has changed since it was read. Then
+    /// Commits a transaction. Returns `false` if a document has changed since it was read. Then
     /// nothing was written.
     ///
     /// # Errors
-    /// A condition with an error of its own does not hold, or the controllers do not answer.
+    /// A condition with an error of its own does not hold, or the controllers do not respond.
     pub async fn commit(&self, plan: Plan) -> Result<bool, Error> {
         let (mut transaction, mut refusals) = plan.into_parts();
         if let Some(journal) = &self.journal {
@@ -268,19 +269,19 @@ impl Context {
     }
 }
 
-/// Returns a stored time in the form of AWS's JSON.
+/// Converts a stored time to an AWS JSON timestamp.
 pub fn timestamp(unix_ms: u64) -> Timestamp {
     // The platform's clock never passes the year 9999.
     Timestamp::from_unix_ms(unix_ms).unwrap_or(Timestamp(OffsetDateTime::UNIX_EPOCH))
 }
 
-/// Returns the refusal of a request that found another writer before it each time.
+/// Returns the error for a request that hit a write conflict on every attempt.
 pub fn too_many_writers() -> Error {
     let text = "Other requests change the same resource. Try again.";
     Error::new(codes::THROTTLING, text)
 }
 
-/// Returns an error of the controllers for which a service has no text of its own.
+/// Converts a controller error for which the service has no specific message.
 pub fn unavailable(error: hearth_core::Error) -> Error {
     let code = match error.code {
         CoreCode::Unavailable => codes::SERVICE_UNAVAILABLE,

@@ -9,16 +9,16 @@ use hearth_core::metrics::{Key, MINUTE_S, Metric, Point, Stats, Table};
 
 use crate::Context;
 
-/// The part of a node with the counted values.
+/// The node component that holds the counted values.
 #[derive(Debug, Default)]
 pub struct Counters(Mutex<Table>);
 
-/// A value that a service counts.
+/// The namespace and dimensions under which a service counts values.
 #[derive(Clone, Copy, Debug)]
 pub struct Counted<'a> {
     /// The namespace, such as `AWS/SQS`.
     pub namespace: &'a str,
-    /// The dimensions. A value counts for each of these lists.
+    /// The dimension sets. A value is counted once for each.
     pub dimensions: &'a [&'a [(&'a str, &'a str)]],
 }
 
@@ -44,7 +44,8 @@ impl Counters {
         change(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Adds values at a time. Each has a name, a unit and a value. Values without room are lost.
+    /// Adds values at a timestamp. Each has a name, a unit and a value. Values are dropped if the
+    /// table is full.
     pub fn count(
         &self,
         (account, unix_ms): (&AccountId, u64),
@@ -56,7 +57,7 @@ impl Counters {
         }
     }
 
-    /// Adds a value at a time. A caller that counts often keeps the keys.
+    /// Adds a value at a timestamp. A caller that counts often should cache the keys.
     pub fn add(&self, keys: &[Key], unix_ms: u64, value: f64) {
         let (at_s, stats) = (unix_ms / 1_000, Stats::of(value, 1.0));
         self.with(|table| {

@@ -1,10 +1,11 @@
-//! Deliveries: work that a service owes to a receiver, such as a topic's message to a subscriber.
+//! Deliveries: messages that a service must deliver to a receiver, such as a topic's message to a
+//! subscriber.
 //!
-//! [`Context::deliver`] tries a delivery at once, and [`Context::promise`] leaves the first attempt
-//! to others. A delivery that is not done is in the message log, so it survives the loss of any
-//! machine. Every gateway leases due deliveries and hands them to the service's function
-//! ([`Service::delivering`](crate::Service::delivering)), which decides about the next attempt. If a
-//! gateway is lost during an attempt, another one makes the attempt again.
+//! [`Context::deliver`] attempts a delivery immediately, and [`Context::promise`] only enqueues it.
+//! A pending delivery is stored in the message log, so it survives the loss of any machine. Every
+//! gateway leases due deliveries and passes them to the service's function
+//! ([`Service::delivering`](crate::Service::delivering)), which decides whether to retry. If a
+//! gateway is lost during an attempt, another one repeats the attempt.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::{Pin, pin};
@@ -23,36 +24,37 @@ use crate::context::unavailable;
 use crate::messages::{Change, End, From, Leased, Message, Outgoing, Step, Target, Wanted};
 use crate::{Context, Error};
 
-/// The time for which no other gateway gets a delivery.
+/// How long a leased delivery is hidden from other gateways.
 const LEASE: Duration = Duration::from_mins(1);
-/// The longest attempt. It ends before its lease.
+/// The timeout of an attempt. It is shorter than the lease.
 const ATTEMPT_MAX: Duration = Duration::from_secs(45);
-/// The longest wait until the log has a delivery that was given up at once.
+/// The timeout for writing a delivery to the log if it failed permanently on the first attempt.
 const RECORD_MAX: Duration = Duration::from_millis(500);
-/// The pause after an attempt that took too long.
+/// The backoff after an attempt that timed out.
 const AFTER_TIMEOUT: Duration = Duration::from_secs(10);
-/// The pause before a delivery that this release cannot make is leased again. During an upgrade,
-/// newer gateways can make it.
+/// The delay before a delivery that this release cannot handle is leased again. During an upgrade,
+/// newer gateways can handle it.
 const AFTER_UNKNOWN: Duration = Duration::from_mins(1);
-/// The time after which such a delivery is given up, milliseconds.
+/// The time after which such a delivery is abandoned, in milliseconds.
 const UNKNOWN_MAX_MS: u64 = 86_400_000;
 /// The longest wait for a due delivery.
 const WAIT: Duration = Duration::from_secs(10);
-/// The same wait while deliveries to some receivers are not wanted.
+/// The same wait while deliveries to some receivers are being skipped.
 const SHORT_WAIT: Duration = Duration::from_millis(100);
-/// The pause after a failed request to the log.
+/// The backoff after a failed request to the log.
 const PAUSE: Duration = Duration::from_millis(500);
-/// The maximum number of simultaneous attempts for each group of the log.
+/// The maximum number of concurrent attempts for each group of the log.
 const ATTEMPTS: usize = 64;
-/// The number of simultaneous attempts for one receiver from which no more are leased.
+/// The maximum number of concurrent attempts per receiver. At this limit no more of its deliveries
+/// are leased.
 const ATTEMPTS_OF_ONE: usize = 16;
 
 /// A delivery.
 #[derive(Clone, Debug)]
 pub struct Delivery {
-    /// The service that owes it: the name of its client, such as `sns`.
+    /// The service that sends it: the name of its client, such as `sns`.
     pub service: &'static str,
-    /// The name of the receiver, such as the ARN of a subscription. Receivers take turns.
+    /// The name of the receiver, such as the ARN of a subscription. Receivers are served in turn.
     pub to: String,
     /// The details that the service's function needs.
     pub details: Body,
@@ -73,57 +75,56 @@ pub struct Attempt {
     pub payload: Bytes,
     /// The number of this attempt. The first one is 1.
     pub number: u32,
-    /// The time since the delivery was promised.
+    /// The time since the delivery was enqueued.
     pub age: Duration,
 }
 
-/// The end of an attempt.
+/// The outcome of an attempt.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
     /// The receiver has the delivery, or does not exist any more.
     Done,
-    /// There must be another attempt, since the time of this one had not come. This one does not
-    /// count.
+    /// The delivery is not due yet and must be tried again. This attempt does not count.
     Again {
-        /// The pause before it.
+        /// The delay before the next attempt.
         after: Duration,
     },
-    /// The attempt failed, and there must be another one.
+    /// The attempt failed, and must be retried.
     Retry {
-        /// The pause before it.
+        /// The delay before the next attempt.
         after: Duration,
         /// The reason, for operators.
         reason: String,
     },
-    /// The delivery is given up. If the log has the delivery, it is kept there for a redrive. The
-    /// service itself sends it to a dead-letter queue.
+    /// The delivery failed permanently. If the log has the delivery, it is kept there for a
+    /// redrive. The service itself sends it to a dead-letter queue.
     Failed {
         /// The reason, for operators.
         reason: String,
     },
 }
 
-/// The function of a service that makes an attempt. The context is that of the receiver's owner.
+/// A service's function that performs one attempt, in the context of the receiver's owner.
 pub type Deliver = for<'a> fn(&'a Context, &'a Attempt) -> Delivering<'a>;
-/// The running attempt.
+/// The future of an attempt.
 pub type Delivering<'a> = Pin<Box<dyn Future<Output = Outcome> + Send + 'a>>;
 
 /// A delivery that this gateway has leased.
 struct Owed {
     service: String,
     trace: String,
-    /// The reason for which the delivery was given up before the log had it.
+    /// Why the delivery failed permanently before it was written to the log.
     refusal: Option<String>,
     attempt: Attempt,
 }
 
 impl Context {
-    /// Makes the first attempt of a delivery. If the delivery needs another one, the log keeps it.
-    /// A delivery that is given up at once is no error. The log keeps it for operators if it can do
-    /// so soon, and is half empty.
+    /// Runs the first attempt of a delivery. If it needs a retry, it is stored in the log. A
+    /// delivery that fails permanently right away is not an error. It is stored for operators if
+    /// that is quick and the log is at least half empty.
     ///
     /// # Errors
-    /// The log does not take a delivery that needs another attempt.
+    /// The log does not accept a delivery that needs a retry.
     pub async fn deliver(&self, delivery: Delivery, deliver: Deliver) -> Result<(), Error> {
         let attempt = Attempt {
             id: self.uuid(),
@@ -157,10 +158,10 @@ impl Context {
         self.hand_over(attempt.id, delivery, &kept, after).await
     }
 
-    /// Has a delivery made soon. When this returns, the delivery survives the loss of any machine.
+    /// Enqueues a delivery. When this returns, the delivery survives the loss of any machine.
     ///
     /// # Errors
-    /// The log does not take the delivery.
+    /// The log does not accept the delivery.
     pub async fn promise(&self, delivery: Delivery) -> Result<(), Error> {
         let kept = DeliveryDetails {
             trace: self.asked.trace_id.clone(),
@@ -170,12 +171,12 @@ impl Context {
             .await
     }
 
-    /// Has a delivery made once, after a pause. The same id again, of 1 to 64 bytes, is the same
-    /// delivery, and its content does not count. The log forgets the ids of deliveries some minutes
-    /// after their end. The delivery begins a trace of its own, as the times of schedules do.
+    /// Enqueues a delivery once, with a delay. The id (1 to 64 bytes) deduplicates it: a repeated
+    /// id is the same delivery, whatever its content. The log forgets an id some minutes after its
+    /// delivery completes. The delivery starts its own trace, as scheduled runs do.
     ///
     /// # Errors
-    /// The log does not take the delivery.
+    /// The log does not accept the delivery.
     pub async fn promise_once(
         &self,
         id: String,
@@ -195,7 +196,7 @@ impl Context {
     ) -> Result<(), Error> {
         let message = self.outgoing(id, delivery, kept, delay)?;
         match self.platform.messages().append(message).await {
-            // The log has the delivery, with the content that it had first.
+            // The log already has the delivery, with its original content.
             Err(error) if error.code == ErrorCode::AlreadyExists => Ok(()),
             appended => appended.map_err(unavailable),
         }
@@ -225,7 +226,7 @@ impl Context {
     }
 }
 
-/// Makes an attempt within its time.
+/// Runs an attempt with a timeout.
 async fn timed(cx: &Context, deliver: Deliver, attempt: &Attempt) -> Outcome {
     match select(deliver(cx, attempt), pin!(cx.platform.wait(ATTEMPT_MAX))).await {
         Either::Left((outcome, _)) => outcome,
@@ -239,7 +240,7 @@ async fn timed(cx: &Context, deliver: Deliver, attempt: &Attempt) -> Outcome {
     }
 }
 
-/// Makes the deliveries that are in the log. Every gateway does so from its start to its end. `find`
+/// Processes the deliveries in the log. Every gateway runs this for its whole lifetime. `find`
 /// returns the function of a service.
 pub async fn work(cx: &Context, find: impl Fn(&str) -> Option<Deliver> + Sync) {
     let groups = loop {
@@ -251,7 +252,7 @@ pub async fn work(cx: &Context, find: impl Fn(&str) -> Option<Deliver> + Sync) {
     join_all((0..groups).map(|group| serve(cx, group, &find))).await;
 }
 
-/// Makes the deliveries of one group.
+/// Processes the deliveries of one group.
 async fn serve(cx: &Context, group: u32, find: &(impl Fn(&str) -> Option<Deliver> + Sync)) {
     let mut attempts = FuturesUnordered::new();
     let mut busy: BTreeMap<Target, usize> = BTreeMap::new();
@@ -275,7 +276,7 @@ async fn serve(cx: &Context, group: u32, find: &(impl Fn(&str) -> Option<Deliver
     }
 }
 
-/// Notes the end of an attempt for a target.
+/// Records that an attempt for a target has completed.
 fn ended(busy: &mut BTreeMap<Target, usize>, target: &Target) {
     if let Some(count) = busy.get_mut(target) {
         *count = count.saturating_sub(1);
@@ -309,7 +310,7 @@ async fn next(cx: &Context, group: u32, room: usize, skip: BTreeSet<Target>) -> 
     }
 }
 
-/// Makes one attempt and tells the log about its end. Returns the target.
+/// Runs one attempt and reports its outcome to the log. Returns the target.
 async fn carry_out(
     cx: &Context,
     leased: Leased,
@@ -332,13 +333,13 @@ async fn carry_out(
     };
     let lease = message.lease_id();
     let change = [Change { lease, step }];
-    // If the log does not hear of the end, the delivery is made again after its lease.
+    // If the outcome does not reach the log, the delivery is retried when its lease expires.
     drop(cx.platform.messages().change(leased.group, &change).await);
     leased.message.target
 }
 
-/// Returns the step after which a delivery waits for its next attempt. Without a reason there was
-/// no attempt, and none counts.
+/// Returns the step that requeues a delivery for its next attempt. Without a reason, no attempt is
+/// counted.
 fn back(cx: &Context, after: Duration, reason: Option<String>) -> Step {
     let after_ms = u64::try_from(after.as_millis()).unwrap_or(u64::MAX);
     Step::Return {
@@ -373,7 +374,7 @@ fn failed(reason: String) -> Outcome {
     Outcome::Failed { reason }
 }
 
-/// Returns the outcome of a delivery that only another release can make.
+/// Returns the outcome of a delivery that only another release can handle.
 fn unknown(cx: &Context, message: &Message, reason: String) -> Outcome {
     let since = message.progress.counted_from.0;
     if cx.platform.unix_ms().saturating_sub(since) > UNKNOWN_MAX_MS {
@@ -383,13 +384,13 @@ fn unknown(cx: &Context, message: &Message, reason: String) -> Outcome {
     Outcome::Retry { after, reason }
 }
 
-/// Reads a leased delivery.
+/// Decodes a leased delivery.
 fn owed(leased: &Leased) -> Option<Owed> {
     let message = &leased.message;
     let (service, to) = message.target.key.name.split_once('/')?;
     let kept: DeliveryDetails = message.details.read().ok()?;
     let since = message.progress.counted_from;
-    // A redrive begins with new attempts.
+    // A redrive resets the attempt count.
     let is_redriven = since > message.accepted;
     let earlier = if is_redriven { 0 } else { kept.earlier };
     let leased_at = match message.phase {
@@ -416,8 +417,8 @@ fn owed(leased: &Leased) -> Option<Owed> {
     })
 }
 
-/// Makes the deliveries that are due now, and those that these cause. Tests do so with the platform
-/// in memory.
+/// Runs the deliveries that are due now, and any that they cause. For tests on the in-memory
+/// platform.
 pub(crate) async fn make_due(cx: &Context, find: impl Fn(&str) -> Option<Deliver> + Sync) {
     loop {
         let wanted = Wanted {

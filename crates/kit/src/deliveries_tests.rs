@@ -7,8 +7,8 @@ use crate::{Invocation, Invoked, Memory, Service, run};
 
 const RECEIVER: &str = "arn:aws:lambda:us-east-1:123456789012:function:f";
 
-/// Hands the attempt's id and number to the receiver. Its answer is the pause before the next
-/// attempt in seconds, or `null`. The pause is negative if the time had not come.
+/// Sends the attempt's id and number to the receiver. It responds with the delay before the next
+/// attempt in seconds, or `null`. The delay is negative if the delivery was not due yet.
 fn hand_over<'a>(cx: &'a Context, attempt: &'a Attempt) -> Delivering<'a> {
     Box::pin(async move {
         let invocation = Invocation {
@@ -47,8 +47,8 @@ fn delivery() -> Delivery {
     }
 }
 
-/// Returns a platform, and the attempts that the receiver has seen. The receiver takes a delivery at
-/// the attempt `taken_at`. Each pause is 10 seconds. The time of the second one has not come.
+/// Returns a platform, and the attempts that the receiver has seen. The receiver accepts a delivery
+/// at the attempt `taken_at`. Each delay is 10 seconds. The second attempt is not due yet.
 fn receiver(taken_at: usize) -> (Arc<Memory>, Arc<Mutex<Vec<String>>>) {
     let service = Service::new(&crate::tests::MODEL, |_, _, _| Vec::new()).delivering(hand_over);
     let memory = Memory::serving(1_000, vec![service], |_, _| http::Response::default());
@@ -111,7 +111,7 @@ fn a_promised_delivery_is_made_once() {
     assert_eq!(seen.lock().unwrap().len(), 1);
 }
 
-/// An operator sees a delivery that its receiver refused at once, and can have it made again.
+/// An operator sees a delivery that its receiver rejected immediately, and can redrive it.
 #[test]
 fn a_refused_delivery_is_kept_for_a_redrive() {
     let account = "123456789012".parse().unwrap();

@@ -70,7 +70,7 @@ impl Watched for IamEntity {
 pub struct Directory(Arc<Mirror>);
 
 impl Directory {
-    /// Makes the directory of a mirror, which has to watch [`IamEntity`].
+    /// Creates a directory backed by a mirror, which has to watch [`IamEntity`].
     pub fn new(mirror: Arc<Mirror>) -> Self {
         Self(mirror)
     }
@@ -87,7 +87,7 @@ impl Directory {
         (record.entity.name == key.name()).then_some(record)
     }
 
-    /// Returns the user of an active access key, and the key's sealed secret.
+    /// Returns the user of an active access key, and the key's encrypted secret.
     pub fn user_of(&self, key_id: &str) -> Option<(AccountId, Arc<Record>, String)> {
         let (account, record) = self.0.by_id::<IamEntity>(key_id)?;
         let IamKind::User { keys, .. } = &record.entity.kind else {

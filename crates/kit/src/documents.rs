@@ -10,18 +10,18 @@ use hearth_core::store::{Check, Content, Document, Key, Prefix, Secret, Transact
 
 use crate::{Error, sealed};
 
-/// A document that was read.
+/// A document read from the store, with its metadata.
 #[derive(Clone)]
 pub struct Found<T> {
     /// Its name within its kind.
     pub name: String,
-    /// Its revision then.
+    /// Its revision when it was read.
     pub revision: u64,
     /// The document.
     pub value: T,
     /// Its tags.
     pub tags: BTreeMap<String, String>,
-    /// Its secret part in clear, unless the value has it ([`Stored::SECRET`]).
+    /// Its secret part in plaintext, unless the value has it ([`Stored::SECRET`]).
     pub secret: Option<String>,
 }
 
@@ -77,9 +77,8 @@ impl<T: Stored> Found<T> {
     }
 }
 
-/// A transaction that a handler puts together. Each condition may have an error, which the caller
-/// gets if the condition does not hold. If a condition without an error does not hold, the handler
-/// tries again.
+/// A transaction that a handler builds. Each condition may have an error, which the caller gets if
+/// the condition does not hold. If a condition without an error does not hold, the handler retries.
 #[derive(Debug)]
 pub struct Plan {
     transaction: Transaction,
@@ -99,7 +98,7 @@ impl Plan {
         }
     }
 
-    /// The transaction, to be carried out together with a change of a function.
+    /// Returns the transaction, to be committed together with a change to a function.
     pub fn into_transaction(self) -> Transaction {
         self.transaction
     }
@@ -113,47 +112,47 @@ impl Plan {
         self.refusals.push(refusal);
     }
 
-    /// Requires that the document is as it was read.
+    /// Requires that the document has not changed since it was read.
     pub fn unchanged<T: Stored>(&mut self, found: &Found<T>) {
         self.check(Check::Revision(found.key(), found.revision), None);
     }
 
-    /// Requires fewer than `most` documents with names that begin with `prefix`.
+    /// Requires fewer than `most` documents with names that start with `prefix`.
     pub fn fewer<T: Stored>(&mut self, prefix: &str, most: u32, refusal: Error) {
         let prefix = Prefix::new(T::KIND, prefix);
         self.check(Check::Fewer(prefix, most), Some(refusal));
     }
 
-    /// Requires that no document's name begins with `prefix`.
+    /// Requires that no document's name starts with `prefix`.
     pub fn none<T: Stored>(&mut self, prefix: &str, refusal: Error) {
         let prefix = Prefix::new(T::KIND, prefix);
         self.check(Check::Empty(prefix), Some(refusal));
     }
 
-    /// Requires that no function of the account names this ARN. The handler has asked for
-    /// such functions before.
+    /// Requires that no function of the account refers to this ARN. The handler has already queried
+    /// for such functions.
     pub fn unused(&mut self, arn: &str) {
         self.check(Check::Unused(arn.to_owned()), None);
     }
 
-    /// Does the same as [`Self::unused`] for a handler that has not asked before.
+    /// Does the same as [`Self::unused`] for a handler that has not queried first.
     pub fn unused_or(&mut self, arn: &str, refusal: Error) {
         self.check(Check::Unused(arn.to_owned()), Some(refusal));
     }
 
-    /// Makes a document that did not exist when the handler looked.
+    /// Creates a document that did not exist when the handler checked.
     ///
     /// # Errors
-    /// The value has no JSON form.
+    /// The value cannot be serialized as JSON.
     pub fn create<T: Stored>(&mut self, new: New<'_, T>) -> Result<(), Error> {
         self.check(Check::Absent(Key::new(T::KIND, new.name)), None);
         self.write(new)
     }
 
-    /// Replaces a document, if it is as it was read.
+    /// Replaces a document, if it has not changed since it was read.
     ///
     /// # Errors
-    /// The value has no JSON form.
+    /// The value cannot be serialized as JSON.
     pub fn replace<T: Stored>(&mut self, found: &Found<T>) -> Result<(), Error> {
         self.unchanged(found);
         self.write(New {
@@ -167,7 +166,7 @@ impl Plan {
     /// Writes a document, even if there is one with this name.
     ///
     /// # Errors
-    /// The value has no JSON form.
+    /// The value cannot be serialized as JSON.
     pub fn write<T: Stored>(&mut self, new: New<'_, T>) -> Result<(), Error> {
         let (body, secret) = sealed::split(new.value).map_err(|error| {
             let text = format!("A {} cannot be stored.", T::KIND);
@@ -188,7 +187,7 @@ impl Plan {
         Ok(())
     }
 
-    /// Deletes a document, if it is as it was read.
+    /// Deletes a document, if it has not changed since it was read.
     pub fn delete<T: Stored>(&mut self, found: &Found<T>) {
         self.unchanged(found);
         self.remove::<T>(&found.name);
@@ -200,7 +199,7 @@ impl Plan {
         self.transaction.writes.extend(writes);
     }
 
-    /// Deletes a document in any state. A document that guards this one is checked in the same
+    /// Deletes a document unconditionally. A document that guards this one is checked in the same
     /// transaction, so that the value need not be read.
     pub fn remove<T: Stored>(&mut self, name: &str) {
         self.transaction.writes.push(Write {
@@ -210,7 +209,7 @@ impl Plan {
     }
 }
 
-/// A document that is written.
+/// A document to write.
 #[derive(Clone, Copy)]
 pub struct New<'a, T> {
     /// Its name within its kind.
@@ -219,7 +218,7 @@ pub struct New<'a, T> {
     pub value: &'a T,
     /// Its tags.
     pub tags: &'a BTreeMap<String, String>,
-    /// Its secret part, in clear.
+    /// Its secret part, in plaintext.
     pub secret: Option<&'a str>,
 }
 

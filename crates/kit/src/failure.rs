@@ -4,20 +4,20 @@ use std::fmt;
 
 use crate::Error;
 
-/// The error that another service answered with. Its code may be any text, since the service may be
-/// a server outside the cluster.
+/// The error that another service returned. Its code may be any string, since the service may be a
+/// server outside the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failure {
     /// The error's code, such as `ResourceNotFoundException`.
     pub code: String,
-    /// The error's text.
+    /// The error's message.
     pub message: String,
     /// The HTTP status.
     pub status: u16,
 }
 
 impl Failure {
-    /// Makes a failure.
+    /// Creates a failure.
     pub fn new(code: impl Into<String>, message: impl Into<String>, status: u16) -> Self {
         Self {
             code: code.into(),

@@ -1,5 +1,5 @@
-//! Addresses that a service serves itself, beside AWS's API: those of API Gateway's APIs, for
-//! example.
+//! HTTP frontends: URLs that a service serves itself in addition to the AWS API, such as those of
+//! API Gateway's APIs.
 
 use std::fmt;
 use std::pin::Pin;
@@ -11,21 +11,21 @@ use http::{Request, Response};
 
 use crate::{Caller, Context, Mirror, Permissions};
 
-/// The running answer to a request at a front.
+/// The future of a frontend's response.
 pub type Served<'a> = Pin<Box<dyn Future<Output = Response<Bytes>> + Send + 'a>>;
 
-/// The addresses that a service serves itself.
+/// The URLs that a service serves itself.
 #[derive(Clone, Copy)]
 pub struct Front {
     /// The name of these requests in metrics and in the audit log.
     pub name: &'static str,
-    /// The largest body. It is read before the client is authenticated.
+    /// The maximum body size. The body is read before the client is authenticated.
     pub body_max_bytes: usize,
-    /// Returns the owner of the address that a request is for. `None`: the request is for something
-    /// else. Every request of the cluster is asked about, so the function must be quick.
+    /// Returns the account that owns the request's URL, or `None` if the request is not for this
+    /// frontend. It is called for every request to the cluster, so it must be fast.
     pub owner: fn(&Mirror, &Parts) -> Option<AccountId>,
-    /// Answers a request. The context is that of the address's owner, with the client's address as
-    /// the caller's source. The client itself has proved nothing yet.
+    /// Handles a request. The context belongs to the URL's owner, with the client's IP address as
+    /// the caller's source. The client is not authenticated yet.
     pub serve: for<'a> fn(&'a Context, Request<Bytes>) -> Served<'a>,
 }
 
@@ -43,8 +43,8 @@ impl fmt::Debug for Front {
     }
 }
 
-/// The extension of a request of HTTP/1 with the bytes of its head. The parsed head has the names of
-/// headers in small letters only.
+/// A request extension with the raw bytes of an HTTP/1 request head. The parsed head only has
+/// lowercase header names.
 #[derive(Clone)]
 pub struct SentHead(pub Bytes);
 
@@ -64,7 +64,7 @@ impl SentHead {
     }
 }
 
-/// The signer of a request at a front.
+/// The signer of a request to a frontend.
 #[derive(Clone, Debug)]
 pub struct Signer {
     /// The identity.
@@ -75,8 +75,8 @@ pub struct Signer {
     pub access_key_id: String,
 }
 
-/// The extension of an answer whose body a function writes. The gateway invokes the function, and
-/// the client gets each part as soon as the function has written it.
+/// A response extension that makes the gateway invoke a function and stream its output to the
+/// client as the body.
 #[derive(Clone, Debug)]
 pub struct Streamed {
     /// The service as policies name it: `apigateway.amazonaws.com`.
@@ -94,7 +94,7 @@ pub struct Streamed {
     pub payload: Bytes,
 }
 
-/// The part of a node with the other names of the cluster, such as those of load balancers. No
+/// The node component with the cluster's other host names, such as those of load balancers. No
 /// account may have them.
 #[derive(Clone, Debug, Default)]
 pub struct ClusterNames(pub Vec<String>);

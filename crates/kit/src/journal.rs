@@ -1,5 +1,6 @@
-//! The journal of work that another node may have to begin again. Each transaction of such work notes
-//! the documents that it makes. So the other node can delete them first, and nothing is made twice.
+//! The journal of work that another node may have to restart. Each transaction of such work records
+//! the documents that it creates. The other node can then delete them first, so nothing is created
+//! twice.
 
 use std::collections::BTreeMap;
 
@@ -8,10 +9,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Context, Error, Found};
 
-/// The notes that one transaction deletes.
+/// The number of journal entries deleted per transaction.
 const AT_ONCE: usize = 50;
 
-/// The documents that one transaction made.
+/// The documents that one transaction created.
 #[derive(Debug, Serialize, Deserialize)]
 struct Made(Vec<Key>);
 
@@ -19,13 +20,13 @@ impl Stored for Made {
     const KIND: &'static str = "kit/made";
 }
 
-/// Adds a note to a transaction that makes something. `name` is the note's own name.
+/// Adds a journal entry to a transaction that creates something. `name` is the entry's own name.
 pub(crate) fn note(transaction: &mut Transaction, name: String) {
     let checks = &transaction.checks;
     if !checks.iter().any(|check| matches!(check, Check::Absent(_))) {
         return;
     }
-    // Documents that were not read before belong to what is made.
+    // Documents that were not read before count as created.
     let was_read = |key: &Key| {
         let is_of = |check: &Check| matches!(check, Check::Revision(known, _) if known == key);
         checks.iter().any(is_of)
@@ -48,18 +49,18 @@ pub(crate) fn note(transaction: &mut Transaction, name: String) {
 }
 
 impl Context {
-    /// Deletes the documents that were made under a name of the journal, and the notes about them.
+    /// Deletes the documents that were created under a journal name, and their journal entries.
     ///
     /// # Errors
-    /// The controllers do not answer.
+    /// The controllers do not respond.
     pub async fn undo(&self, journal: &str) -> Result<(), Error> {
         self.clear(&format!("{journal}/"), true).await
     }
 
-    /// Deletes the notes under all names of the journal that begin with `prefix`. The documents stay.
+    /// Deletes the entries of all journal names that start with `prefix`. The documents stay.
     ///
     /// # Errors
-    /// The controllers do not answer.
+    /// The controllers do not respond.
     pub async fn keep(&self, prefix: &str) -> Result<(), Error> {
         self.clear(prefix, false).await
     }

@@ -36,7 +36,7 @@ impl Context {
     /// AWS managed keys are available to the whole account, and need no request.
     ///
     /// # Errors
-    /// Those of KMS, such as `AccessDeniedException`, `DisabledException` and `NotFoundException`.
+    /// KMS errors, such as `AccessDeniedException`, `DisabledException` and `NotFoundException`.
     pub async fn check_key(
         &self,
         service: &str,

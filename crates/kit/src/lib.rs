@@ -1,27 +1,28 @@
 //! The parts that all AWS services of Hearth share. A service is one crate beside this one.
 //!
 //! - [`Service`]: the table of a service, from operation to handler. A handler is a typed function:
-//!   `async fn get_parameter(cx: &Context, input: GetParameterRequest) -> Result<GetParameterResult, Error>`.
-//!   It knows nothing of HTTP, so gateways, other services and tests call it in the same way.
+//!   `async fn get_parameter(cx: &Context, input: GetParameterRequest) ->
+//!   Result<GetParameterResult, Error>`. It knows nothing of HTTP, so gateways, other services and
+//!   tests call it in the same way.
 //! - [`Context`]: the caller of one request, and the platform: documents, functions, time and
 //!   random numbers.
 //! - [`Stored`], [`Found`], [`Plan`]: typed documents in the replicated store, read and changed by
 //!   transactions (`hearth_core::store`).
 //! - [`Context::update`], [`Context::list`]: one changed document, one page of a list.
-//! - [`Watched`], [`Mirror`]: documents that each gateway has in its memory, for questions without
+//! - [`Watched`], [`Mirror`]: documents that each gateway has in its memory, for lookups without
 //!   IO.
 //! - [`TagRules`], [`Service::on_tags`]: the limits of tags, and their operations.
-//! - [`page`]: pages of lists and their tokens.
+//! - [`page`]: pagination and its tokens.
 //! - [`Context::send`], [`requests`]: an operation of another service, for the same caller.
 //! - [`Context::assume_role`], [`Context::of_service`]: the identities of work without a caller.
 //! - [`Target`]: messages to the resource of an ARN.
-//! - [`Context::deliver`]: work that is done in the end, whatever machine is lost.
-//! - [`messages`]: the message log, for services that keep messages themselves.
-//! - [`Context::count`]: values for the metrics of CloudWatch.
-//! - [`Front`]: addresses that a service serves itself, such as those of APIs.
-//! - [`Accept`], [`Socket`]: WebSockets at such addresses. [`Streamed`]: streamed answers.
+//! - [`Context::deliver`]: deliveries that survive the loss of any machine.
+//! - [`messages`]: the message log, for services that store messages themselves.
+//! - [`Context::count`]: CloudWatch metrics.
+//! - [`Front`]: URLs that a service serves itself, such as those of APIs.
+//! - [`Accept`], [`Socket`]: WebSockets at such URLs. [`Streamed`]: streamed responses.
 //! - [`cloudformation`]: the resource types of a service.
-//! - [`Memory`]: a platform in memory, on which a service is tested without a cluster.
+//! - [`Memory`]: an in-memory platform, on which a service is tested without a cluster.
 //!
 //! A service never reads a clock, draws a random number or opens a connection by itself.
 

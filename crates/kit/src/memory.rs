@@ -1,5 +1,5 @@
-//! A platform in memory, on which services are tested without a cluster. It has the same rules of
-//! transactions as controllers.
+//! An in-memory platform for testing services without a cluster. It has the same transaction rules
+//! as the controllers.
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
@@ -30,13 +30,13 @@ use crate::{
     Mirror, New, Parts, Permissions, Plan, Platform, Service, Signer, Tags, WatchedKind,
 };
 
-/// A function of a test: from payload to answer.
+/// A fake function in a test: maps a payload to a response.
 type Function = Box<dyn Fn(&Bytes) -> Invoked + Send + Sync>;
 
-/// A server outside of a test.
+/// A fake external server in a test.
 type Outside = Box<dyn Fn(&str, Request<Bytes>) -> Response<Bytes> + Send + Sync>;
 
-/// The platform in memory.
+/// The in-memory platform.
 #[derive(Default)]
 pub struct Memory {
     state: Mutex<State>,
@@ -46,7 +46,7 @@ pub struct Memory {
     services: Vec<Service>,
     resource_types: ResourceTypes,
     outside: Option<Outside>,
-    /// Whether other work of the same test gets a turn before each transaction.
+    /// Whether to yield to the test's other tasks before each transaction.
     gives_way: AtomicBool,
     pub(crate) log: Log,
 }
@@ -66,12 +66,12 @@ impl std::fmt::Debug for Memory {
 }
 
 impl Memory {
-    /// Makes an empty platform at the time `now_ms`.
+    /// Creates an empty platform at the time `now_ms`.
     pub fn new(now_ms: u64) -> Arc<Self> {
         Self::mirroring(now_ms, [])
     }
 
-    /// Makes an empty platform with a mirror of some kinds of documents.
+    /// Creates an empty platform with a mirror of some kinds of documents.
     pub fn mirroring(now_ms: u64, kinds: impl IntoIterator<Item = WatchedKind>) -> Arc<Self> {
         let memory = Self {
             mirror: Mirror::new(kinds),
@@ -81,8 +81,8 @@ impl Memory {
         Arc::new(memory)
     }
 
-    /// Makes a platform with services that call each other, and with servers outside. The latter are
-    /// one function of the service's name and the request.
+    /// Creates a platform with services that call each other, and with external servers. One
+    /// function fakes all external servers, given the service name and the request.
     pub fn serving(
         now_ms: u64,
         services: Vec<Service>,
@@ -110,7 +110,7 @@ impl Memory {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Makes a request of the account's owner in the region `us-east-1`.
+    /// Creates a request context for the account's owner in the region `us-east-1`.
     pub fn context(self: &Arc<Self>, account: &AccountId) -> Context {
         Context {
             caller: Caller::root(account.clone()),
@@ -122,7 +122,8 @@ impl Memory {
         }
     }
 
-    /// Returns a directory with some entities of an account, as a gateway has it that is starting.
+    /// Returns a directory with some entities of an account, as seen by a gateway that is still
+    /// starting.
     pub fn directory(
         account: &AccountId,
         entities: impl IntoIterator<Item = IamEntity>,
@@ -142,13 +143,13 @@ impl Memory {
         Directory::new(Arc::new(mirror))
     }
 
-    /// Lets time pass.
+    /// Advances the clock.
     pub fn advance(&self, ms: u64) {
         self.state().now_ms += ms;
     }
 
-    /// From now on, other work of the same test gets a turn before each transaction. So a test can end
-    /// work between any two transactions.
+    /// From now on, yields to the test's other tasks before each transaction, so a test can abort a
+    /// task between any two transactions.
     pub fn give_way(&self) {
         self.gives_way.store(true, Ordering::Relaxed);
     }
@@ -163,7 +164,7 @@ impl Memory {
         Ok(outside(service, request))
     }
 
-    /// Makes the deliveries that are due now, and those that these cause.
+    /// Runs the deliveries that are due now, and any that they cause.
     pub async fn make_deliveries(self: &Arc<Self>, account: &AccountId) {
         let find = |name: &str| {
             let service = self.services.iter().find(|one| one.model.client == name);
@@ -172,7 +173,7 @@ impl Memory {
         deliveries::make_due(&self.context(account), find).await;
     }
 
-    /// Gives the account a function.
+    /// Adds a function to the account.
     pub fn function(
         &self,
         arn: &str,
@@ -327,7 +328,7 @@ impl Platform for Memory {
         self.ask_outside(service, request)
     }
 
-    /// The test's server outside answers for the whole web, as the service `web`.
+    /// The test's fake external server handles all web requests, as the service `web`.
     async fn fetch(
         &self,
         request: Request<Bytes>,
@@ -339,7 +340,7 @@ impl Platform for Memory {
         "this-gateway:9100".to_owned()
     }
 
-    /// The test's server outside answers for all other gateways, as the service `gateway`.
+    /// The test's fake external server stands in for all other gateways, as the service `gateway`.
     async fn relay(
         &self,
         _: &str,
@@ -348,7 +349,7 @@ impl Platform for Memory {
         self.ask_outside("gateway", request)
     }
 
-    /// Every request is the owner's.
+    /// Every request counts as signed by the owner.
     fn signer(&self, _: &str, _: &Head, _: &Bytes) -> std::result::Result<Signer, crate::Error> {
         let account = "123456789012".parse().expect("12 digits are an account");
         Ok(Signer {
@@ -358,7 +359,7 @@ impl Platform for Memory {
         })
     }
 
-    /// Lets the time pass at once. Other work of the same test gets a turn.
+    /// Advances the clock immediately, and yields to the test's other tasks.
     async fn wait(&self, time: Duration) {
         self.advance(u64::try_from(time.as_millis()).unwrap_or(u64::MAX));
         turn().await;
@@ -383,7 +384,7 @@ impl Platform for Memory {
     }
 }
 
-/// Gives other work of the same test a turn.
+/// Yields to the test's other tasks.
 async fn turn() {
     let mut has_waited = false;
     poll_fn(|cx| {
@@ -396,10 +397,10 @@ async fn turn() {
     .await;
 }
 
-/// Runs a handler on [`Memory`] to its end.
+/// Runs a handler on [`Memory`] to completion.
 ///
 /// # Panics
-/// The future waits for something, which the platform in memory never does.
+/// The future waits for something, which the in-memory platform never does.
 pub fn run<T>(handler: impl Future<Output = T>) -> T {
     match pin!(handler).poll(&mut Polled::from_waker(Waker::noop())) {
         Poll::Ready(done) => done,

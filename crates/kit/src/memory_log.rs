@@ -1,4 +1,4 @@
-//! The message log in memory, by the same rules as that of the controllers.
+//! An in-memory message log with the same rules as the controllers' log.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -94,7 +94,7 @@ impl Memory {
 }
 
 impl Memory {
-    /// Redrives all failed messages, as an operator does. Returns the reasons of their failures.
+    /// Redrives all failed messages, as an operator does. Returns the reasons for their failures.
     pub fn redrive(&self) -> Vec<String> {
         let selection = Selection {
             failed: true,
@@ -151,7 +151,7 @@ impl Messages for Memory {
         self.changed(changes).map(drop)
     }
 
-    /// Returns the messages that are due now, without a wait.
+    /// Returns the messages that are due now, without waiting.
     async fn lease(&self, wanted: Wanted) -> Result<Vec<Leased>> {
         let now = UnixMs(self.unix_ms());
         let mut want = Want {

@@ -1,5 +1,5 @@
-//! The message log as services see it: messages that one service keeps for another until they are
-//! worked off. `hearth_core::messages` has the rules, and the controllers keep the log.
+//! The message log as services see it: messages that one service stores for another until they are
+//! processed. `hearth_core::messages` has the rules, and the controllers store the log.
 
 use std::collections::BTreeSet;
 use std::fmt::Debug;
@@ -14,7 +14,7 @@ use hearth_core::store::Body;
 /// A message for the log.
 #[derive(Clone, Debug)]
 pub struct Outgoing {
-    /// The sender's id, 1 to 64 bytes. The same id again is the same message.
+    /// The sender-chosen id, 1 to 64 bytes. A repeated id refers to the same message.
     pub id: String,
     /// The receiver.
     pub target: Target,
@@ -26,27 +26,27 @@ pub struct Outgoing {
     pub delay: Duration,
 }
 
-/// The terms of a queue for one of its messages.
+/// The queue's options for one of its messages.
 #[derive(Clone, Debug)]
 pub struct Terms {
     /// The time after which the log deletes the message.
     pub keep: Duration,
-    /// The group whose messages keep their order. `None`: the queue has no order.
+    /// The group whose messages keep their order. `None` if the queue is unordered.
     pub group: Option<String>,
-    /// The id for deduplication, among all targets. The log knows it for five minutes.
+    /// The deduplication id, shared across all targets. The log remembers it for five minutes.
     pub unique: Option<String>,
 }
 
-/// A message that the log has.
+/// The receipt for a message that the log has stored.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Sent {
-    /// The sender's id. It is that of an earlier message if the id for deduplication was known.
+    /// The sender-chosen id. For a duplicate, it is the id of the earlier message.
     pub id: String,
-    /// The number of the message: later messages of a target have higher numbers.
+    /// The sequence number of the message: later messages of a target have higher numbers.
     pub number: u64,
 }
 
-/// The messages that a consumer asks for.
+/// The messages that a consumer requests.
 #[derive(Clone, Debug)]
 pub enum From {
     /// Messages of all targets of one kind in one group.
@@ -55,7 +55,7 @@ pub enum From {
         number: u32,
         /// Service and kind of the targets.
         kind: String,
-        /// Targets with messages that the consumer cannot take now. At most 256 are heeded.
+        /// Targets with messages that the consumer cannot accept now. At most 256 are honored.
         skip: BTreeSet<Target>,
     },
     /// Messages of one target.
@@ -65,17 +65,17 @@ pub enum From {
 /// A request for due messages.
 #[derive(Clone, Debug)]
 pub struct Wanted {
-    /// The messages.
+    /// Which messages to lease.
     pub from: From,
     /// The maximum number of messages.
     pub count: u32,
-    /// The time for which no other consumer gets them.
+    /// How long they are hidden from other consumers.
     pub lease: Duration,
     /// The longest wait for the first message.
     pub wait: Duration,
 }
 
-/// A message that this consumer has until its lease ends.
+/// A message that this consumer holds until its lease expires.
 #[derive(Clone, Debug)]
 pub struct Leased {
     /// The number of the message's group.
@@ -96,8 +96,8 @@ pub trait Messages: Debug + Send + Sync {
     /// machine. The error is `AlreadyExists` if another message has the id.
     async fn append(&self, message: Outgoing) -> Result<()>;
 
-    /// Stores a message that only operators want, as `append` does. The log refuses it unless it is
-    /// half empty.
+    /// Stores a message that only operators need, as `append` does. The log rejects it unless it is
+    /// at least half empty.
     async fn append_optional(&self, message: Outgoing) -> Result<()> {
         self.append(message).await
     }
@@ -114,7 +114,7 @@ pub trait Messages: Debug + Send + Sync {
     /// Leases due messages and counts an attempt of each.
     async fn lease(&self, wanted: Wanted) -> Result<Vec<Leased>>;
 
-    /// Takes leased messages of a group a step further, at most
+    /// Applies state changes to leased messages of a group, at most
     /// [`MESSAGE_CHANGES_MAX`](hearth_core::limits::MESSAGE_CHANGES_MAX). Returns for each whether
     /// the lease still held.
     async fn change(&self, group: u32, changes: &[Change]) -> Result<Vec<bool>>;

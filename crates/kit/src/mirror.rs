@@ -1,6 +1,6 @@
-//! The mirror of watched documents: a copy in the memory of each gateway, for questions that have
-//! no time to ask the controllers. The catalog's stream brings a complete snapshot and then each
-//! change. Documents that this gateway writes itself are in the mirror at once.
+//! The mirror of watched documents: a copy in the memory of each gateway, for lookups that cannot
+//! wait for the controllers. The catalog's stream delivers a complete snapshot and then each
+//! change. Documents that this gateway writes itself are in the mirror immediately.
 
 use std::any::Any;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -19,7 +19,7 @@ pub trait Watched: Stored {
     /// The form in which readers need the document, such as a policy that is already parsed.
     type View: Send + Sync + 'static;
 
-    /// Makes the view of a document. Its secret part never reaches a mirror.
+    /// Builds the view of a document. Its secret part never reaches a mirror.
     fn view(found: Found<Self>) -> Self::View;
 
     /// Returns the ids by which a reader finds the document before it knows the account, such as
@@ -29,10 +29,10 @@ pub trait Watched: Stored {
     }
 }
 
-/// A view without its type.
+/// A type-erased view.
 type AnyView = Arc<dyn Any + Send + Sync>;
 
-/// Makes the view and the ids of a document.
+/// Builds the view and the ids of a document.
 type Read = fn(Key, Document) -> Option<(AnyView, Vec<String>)>;
 
 /// A kind of documents that is mirrored.
@@ -48,7 +48,7 @@ impl WatchedKind {
         Self {
             name: T::KIND,
             read: |key, document| {
-                // A document of a later release is left out, as one that does not exist.
+                // A document from a later release is skipped, as if it did not exist.
                 let view = T::view(Found::read(key, document).ok()?);
                 let ids = T::ids(&view);
                 Some((Arc::new(view), ids))
@@ -57,7 +57,7 @@ impl WatchedKind {
     }
 }
 
-/// A document of a mirror.
+/// A document in a mirror.
 #[derive(Clone)]
 struct Known {
     /// Log index of the newest change that is known.
@@ -70,8 +70,9 @@ struct Known {
     ids: Vec<String>,
 }
 
-/// The state of an account's documents of one kind. Two marks are equal if no document changed
-/// between them. So a reader knows whether something that it made from the documents is still true.
+/// A version marker for an account's documents of one kind. Two markers are equal if no document
+/// changed between them, so a reader can tell whether data derived from the documents is still
+/// valid.
 #[derive(Clone, Default)]
 pub struct Mark(Option<Arc<BTreeMap<String, Known>>>);
 
@@ -136,7 +137,7 @@ impl std::fmt::Debug for Mirror {
 pub struct Update {
     /// Log index of the update.
     pub index: u64,
-    /// Whether a snapshot begins with this update.
+    /// Whether a snapshot starts with this update.
     pub begins: bool,
     /// Whether a snapshot ends with this update.
     pub completes: bool,
@@ -145,7 +146,7 @@ pub struct Update {
 }
 
 impl Mirror {
-    /// Makes an empty mirror of some kinds.
+    /// Creates an empty mirror of some kinds.
     pub fn new(kinds: impl IntoIterator<Item = WatchedKind>) -> Self {
         Self {
             kinds: kinds
@@ -219,7 +220,7 @@ impl Mirror {
             .collect()
     }
 
-    /// Returns the mark of an account's documents of one kind.
+    /// Returns the version marker of an account's documents of one kind.
     pub fn mark<T: Watched>(&self, account: &AccountId) -> Mark {
         let state = self.state();
         let of_kind = state.kinds.get(T::KIND);
@@ -246,7 +247,7 @@ impl Mirror {
             .collect()
     }
 
-    /// Takes an update of the stream, which comes in the order of the log.
+    /// Applies an update from the stream. Updates arrive in log order.
     pub fn apply(&self, update: Update) {
         let documents = update.documents.into_iter();
         let read: Vec<_> = documents.filter_map(|one| self.read(one)).collect();
@@ -267,8 +268,8 @@ impl Mirror {
         });
     }
 
-    /// Takes the documents that this gateway wrote. The answer of the controllers may be late, so
-    /// it undoes nothing newer.
+    /// Applies the documents that this gateway wrote. The controllers' response may arrive late, so
+    /// newer changes are never overwritten.
     pub fn wrote(&self, transaction: &Transaction, revision: u64) {
         let written = transaction.writes.iter().map(|write| ChangedDocument {
             account: transaction.account.clone(),
@@ -287,8 +288,8 @@ impl Mirror {
         });
     }
 
-    /// Notes that the controllers' log has started again: all known documents are older than the
-    /// next ones.
+    /// Records that the controllers' log has restarted: all known documents are older than the next
+    /// ones.
     pub fn log_began_anew(&self) {
         self.change(|state| {
             state.reported_index = 0;
@@ -300,7 +301,7 @@ impl Mirror {
         });
     }
 
-    /// Reads a document before the mirror is locked. Returns `None` if its kind is not mirrored.
+    /// Decodes a document before the mirror is locked. Returns `None` if its kind is not mirrored.
     fn read(&self, changed: ChangedDocument) -> Option<Change> {
         let ChangedDocument {
             account,
@@ -323,7 +324,7 @@ impl Mirror {
     }
 }
 
-/// A change that is read.
+/// A decoded change.
 struct Change {
     kind: &'static str,
     account: AccountId,

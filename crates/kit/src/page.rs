@@ -1,4 +1,4 @@
-//! Pages of lists. A token is the name of the last item of the page before, in base64. So a list
+//! Pagination. A token is the name of the last item of the previous page, in base64. So a list
 //! continues where it ended, even if items were created or deleted meanwhile.
 
 use base64::Engine as _;
@@ -9,25 +9,25 @@ pub fn token(last: &str) -> String {
     URL_SAFE_NO_PAD.encode(last)
 }
 
-/// Returns the name of the last item of the page before, or `None` if the text is no token.
+/// Returns the name of the last item of the previous page, or `None` if the token is invalid.
 pub fn after(token: &str) -> Option<String> {
     String::from_utf8(URL_SAFE_NO_PAD.decode(token).ok()?).ok()
 }
 
-/// One page of a list that is not in the order of its documents' names. It takes the items in any
+/// One page of a list that is not in the order of its documents' names. It accepts the items in any
 /// order and keeps those of the page.
 #[derive(Debug)]
 pub struct Sorted<T> {
     after: Option<String>,
     is_descending: bool,
     limit: usize,
-    /// Sort keys and items, in the order of the page, and one item more than the page has.
+    /// Sort keys and items, in page order, with one extra item beyond the page.
     items: Vec<(String, T)>,
 }
 
 impl<T> Sorted<T> {
-    /// Makes an empty page of at most `limit` items after those of a token. Returns `None` if the
-    /// text is no token.
+    /// Creates an empty page of at most `limit` items after those of a token. Returns `None` if the
+    /// token is invalid.
     pub fn new(token: Option<&str>, is_descending: bool, limit: usize) -> Option<Self> {
         let after = match token {
             Some(token) => Some(after(token)?),
@@ -41,7 +41,7 @@ impl<T> Sorted<T> {
         })
     }
 
-    /// Takes an item. Its key decides its place, and no two items have the same key.
+    /// Adds an item. Its key determines its position, and no two items have the same key.
     pub fn push(&mut self, key: String, item: T) {
         let is_before = |one: &str, other: &str| match self.is_descending {
             true => one > other,

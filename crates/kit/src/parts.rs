@@ -1,23 +1,23 @@
-//! The parts of a node that one service alone uses, such as the connections to workers.
+//! Node components that only one service uses, such as the connections to workers.
 
 use std::any::{Any, TypeId};
 use std::collections::HashMap;
 use std::fmt;
 use std::sync::Arc;
 
-/// One part for each type.
+/// A type map with one component per type.
 #[derive(Default)]
 pub struct Parts(HashMap<TypeId, Arc<dyn Any + Send + Sync>>);
 
 impl Parts {
-    /// Adds a part. A part of the same type is replaced.
+    /// Adds a component, replacing any of the same type.
     #[must_use]
     pub fn with<T: Send + Sync + 'static>(mut self, part: Arc<T>) -> Self {
         self.0.insert(TypeId::of::<T>(), part);
         self
     }
 
-    /// Returns the part of a type.
+    /// Returns the component of a type.
     pub fn get<T: Send + Sync + 'static>(&self) -> Option<&T> {
         self.0.get(&TypeId::of::<T>())?.downcast_ref()
     }

@@ -1,4 +1,4 @@
-//! The permissions of a caller, for a handler that finds out by itself which resources a request is
+//! The permissions of a caller, for a handler that determines itself which resources a request is
 //! about.
 
 use std::fmt;
@@ -8,7 +8,7 @@ use hearth_core::policy::{Policy, Request};
 
 use crate::Error;
 
-/// A question to policies: may the caller carry out this action on this resource?
+/// An authorization query: may the caller perform this action on this resource?
 #[derive(Clone, Copy, Debug)]
 pub struct Question<'a> {
     /// The action, such as `ssm:GetParameter`.
@@ -19,12 +19,12 @@ pub struct Question<'a> {
     pub policy: Option<&'a Policy>,
     /// Whether the resource belongs to the caller's account.
     pub is_own: bool,
-    /// The condition keys of this request alone, with names in lower case.
+    /// The condition keys specific to this request, with names in lower case.
     pub context: &'a [(&'a str, &'a str)],
 }
 
 impl<'a> Question<'a> {
-    /// Asks about a resource of the caller's account that has no policy of its own.
+    /// Creates a query for a resource of the caller's account that has no policy of its own.
     pub fn new(action: &'a str, resource: &'a str) -> Self {
         Self {
             action,
@@ -36,16 +36,16 @@ impl<'a> Question<'a> {
     }
 }
 
-/// The decider about the actions of one caller. Gateways implement it with the policies of IAM.
+/// Evaluates the permissions of one caller. Gateways implement it with IAM policies.
 pub trait Judge: Send + Sync {
-    /// Checks that the caller may carry out the action.
+    /// Checks that the caller may perform the action.
     ///
     /// # Errors
-    /// The policies do not allow the action. The text is AWS's.
+    /// The policies do not allow the action. The message is AWS's.
     fn check(&self, question: &Question<'_>) -> Result<(), Error>;
 
-    /// Whether the resource's policy alone allows the action to the caller. This decides about
-    /// callers of other accounts. By default a policy that allows it to all principals counts.
+    /// Whether the resource policy alone allows the caller to perform the action. Used for
+    /// cross-account callers. By default, a policy that allows the action to all principals counts.
     fn is_let(&self, question: &Question<'_>) -> bool {
         let request = Request {
             callers: &[],
@@ -99,7 +99,7 @@ impl Permissions {
         Self(judge)
     }
 
-    /// Returns permissions that a judge decides on.
+    /// Returns permissions backed by an evaluator.
     pub fn decided_by(judge: impl Judge + 'static) -> Self {
         Self(Arc::new(judge))
     }
@@ -113,7 +113,7 @@ impl Permissions {
         self.ask(&Question::new(action, resource))
     }
 
-    /// Checks that the caller may carry out an action.
+    /// Checks that the caller may perform an action.
     ///
     /// # Errors
     /// The policies do not allow it.
@@ -121,7 +121,7 @@ impl Permissions {
         self.0.check(question)
     }
 
-    /// Whether the resource's policy alone allows the action to the caller.
+    /// Whether the resource policy alone allows the caller to perform the action.
     pub fn is_let(&self, question: &Question<'_>) -> bool {
         self.0.is_let(question)
     }

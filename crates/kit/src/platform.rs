@@ -23,16 +23,16 @@ use crate::{Caller, Context, Error, Failure, Mirror, Parts, Permissions, Signer,
 /// [`crate::Memory`] in memory.
 #[async_trait]
 pub trait Platform: Debug + Send + Sync {
-    /// Carries out a transaction, and returns the revision of what it wrote.
+    /// Commits a transaction, and returns the revision of what it wrote.
     async fn transact(&self, transaction: Transaction) -> Result<Result<u64, Conflict>>;
 
-    /// Reads documents. The answer has all transactions that ended before the question.
+    /// Reads documents. The result reflects all transactions that completed before the query.
     async fn documents(&self, account: &AccountId, query: DocumentQuery) -> Result<Page>;
 
-    /// Returns the watched documents, as this node last heard of them.
+    /// Returns the watched documents, as last received by this node.
     fn mirror(&self) -> &Mirror;
 
-    /// Returns the parts of this node that one service alone uses.
+    /// Returns this node's service-specific components.
     fn parts(&self) -> &Parts;
 
     /// Returns the message log.
@@ -65,12 +65,12 @@ pub trait Platform: Debug + Send + Sync {
     async fn tags(&self, owner: &Context, arn: Arn<'_>)
     -> std::result::Result<Option<Tags>, Error>;
 
-    /// Invokes a function of the same account for a service, and waits for the answer. The
+    /// Invokes a function of the same account for a service, and waits for the response. The
     /// function's resource policy must allow the service to invoke it.
     async fn invoke(&self, invocation: Invocation<'_>, payload: Bytes) -> Result<Invoked>;
 
-    /// Calls an operation of any service for the caller of a context, with the caller's permissions.
-    /// The service may be one of this cluster or a server outside.
+    /// Calls an operation of any service for the caller of a context, with the caller's
+    /// permissions. The service may be one of this cluster or an external server.
     async fn call(
         &self,
         cx: &Context,
@@ -86,9 +86,9 @@ pub trait Platform: Debug + Send + Sync {
     /// Returns a user or a session of a role, with its permissions. `None`: the account has neither.
     fn identity(&self, account: &AccountId, arn: &str) -> Option<(Caller, Permissions)>;
 
-    /// Sends a request to a server outside that the operator configured for a service, such as `s3`.
-    /// The request's address is a path, and the operator's key signs the request. The caller of the
-    /// context needs the permissions for the request.
+    /// Sends a request to an external server that the operator configured for a service, such as
+    /// `s3`. The request's URI is a path, and the operator's key signs the request. The caller of
+    /// the context needs the permissions for the request.
     async fn send(
         &self,
         cx: &Context,
@@ -96,7 +96,7 @@ pub trait Platform: Debug + Send + Sync {
         request: Request<Bytes>,
     ) -> std::result::Result<Response<Bytes>, Failure>;
 
-    /// Sends a request to a web server that an account named, such as the issuer of tokens. The
+    /// Sends a request to a web server that an account specified, such as the issuer of tokens. The
     /// operator decides which hosts may be reached. Redirects are not followed.
     async fn fetch(&self, request: Request<Bytes>)
     -> std::result::Result<Response<Bytes>, Failure>;
@@ -104,14 +104,14 @@ pub trait Platform: Debug + Send + Sync {
     /// Returns the address by which other gateways reach this node.
     fn address(&self) -> String;
 
-    /// Passes a client's request on to another gateway, which checks the client again.
+    /// Forwards a client's request to another gateway, which authenticates the client again.
     async fn relay(
         &self,
         gateway: &str,
         request: Request<Bytes>,
     ) -> std::result::Result<Response<Bytes>, Failure>;
 
-    /// Checks the signature of a request at a front of a service.
+    /// Checks the signature of a request to a service's frontend.
     fn signer(
         &self,
         service: &str,
@@ -119,13 +119,13 @@ pub trait Platform: Debug + Send + Sync {
         body: &Bytes,
     ) -> std::result::Result<Signer, Error>;
 
-    /// Waits. The time passes at once in [`crate::Memory`].
+    /// Waits. Returns immediately in [`crate::Memory`].
     async fn wait(&self, time: Duration);
 
     /// Returns the time of the wall clock in milliseconds since 1970.
     fn unix_ms(&self) -> u64;
 
-    /// Fills a buffer with random bytes that are fit for secrets.
+    /// Fills a buffer with random bytes that are suitable for secrets.
     fn fill_random(&self, buffer: &mut [u8]);
 }
 
@@ -140,7 +140,7 @@ pub struct Call<'a> {
     pub input: Map<String, Value>,
 }
 
-/// An invocation that a service asks for.
+/// An invocation that a service requests.
 #[derive(Clone, Copy, Debug)]
 pub struct Invocation<'a> {
     /// The service as policies name it: `secretsmanager.amazonaws.com`.
@@ -155,7 +155,7 @@ pub struct Invocation<'a> {
     pub tenant_id: Option<&'a str>,
 }
 
-/// The answer of a function.
+/// A function's response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Invoked {
     /// The response, or the document of the error.

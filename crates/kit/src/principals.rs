@@ -80,7 +80,7 @@ impl Context {
         };
         if let Identity::Role { attributes, .. } = &mut caller.identity {
             *attributes = session.clone().into();
-            // The credentials were temporary. The time of their issue is not kept.
+            // The credentials were temporary. Their issue time is not stored.
             caller.issued_ms = Some(0);
         }
         let permissions = self.platform.permissions(&caller);
@@ -125,9 +125,9 @@ impl Context {
         }
     }
 
-    /// Checks `iam:PassRole` for a role that the caller gives to a service such as `sns.amazonaws.com`.
-    /// [`Service::authorize`](crate::Service::authorize) does so for all members that name roles, so
-    /// a handler needs this only for roles in maps and documents.
+    /// Checks `iam:PassRole` for a role that the caller passes to a service such as
+    /// `sns.amazonaws.com`. [`Service::authorize`](crate::Service::authorize) does so for all
+    /// members that name roles, so a handler needs this only for roles in maps and documents.
     ///
     /// # Errors
     /// The caller's policies do not allow it.

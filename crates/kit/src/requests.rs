@@ -291,7 +291,7 @@ pub enum EventTime {
     Text(String),
 }
 
-/// The way to invoke a function.
+/// How a function is invoked.
 #[derive(Clone, Copy, Debug, Default, Serialize)]
 pub enum InvocationType {
     /// Waits for the function's response.
@@ -379,7 +379,7 @@ impl Context {
     /// Sends a request to another service, with the caller's permissions.
     ///
     /// # Errors
-    /// Those of the operation, or `InternalFailure` if the response lacks a member.
+    /// The operation's errors, or `InternalFailure` if the response lacks a member.
     pub async fn send<R: Request>(&self, request: &R) -> Result<R::Response, Failure> {
         let output = self.call(R::SERVICE, R::OPERATION, request.to_json());
         // The parser's error is left out, because it can quote a secret.
@@ -392,7 +392,7 @@ impl Context {
     /// Puts one event on a bus.
     ///
     /// # Errors
-    /// Those of `PutEvents`, or the error of the entry. `InternalFailure` has the status 500.
+    /// The errors of `PutEvents`, or the error of the entry. `InternalFailure` has the status 500.
     pub async fn put_event(&self, event: BusEvent) -> Result<(), Failure> {
         let response = self.send(&PutEvents { entries: &[event] }).await?;
         let EntryResult {
@@ -417,7 +417,7 @@ impl Context {
     /// Writes events to a log stream, which is created if it is missing.
     ///
     /// # Errors
-    /// Those of the two operations. The log group must exist.
+    /// Either operation fails. The log group must exist.
     pub async fn put_log_events(&self, request: &PutLogEvents<'_>) -> Result<(), Failure> {
         match self.send(request).await {
             Err(failure) if failure.is_missing() => {}

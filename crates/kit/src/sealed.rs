@@ -29,8 +29,8 @@ pub(crate) fn join<T: Stored>(body: &Body, secret: &mut Option<String>) -> Resul
     serde_json::from_value(value)
 }
 
-/// Takes the member at a path out of a value. The result has the form of the value with this member
-/// alone, or is null without the member.
+/// Removes the member at a path from a value. Returns a value of the same structure with only that
+/// member, or null if the member is missing.
 fn take(value: &mut Value, path: &[&str]) -> Value {
     let Some((name, rest)) = path.split_first() else {
         return value.take();

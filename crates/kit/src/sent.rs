@@ -1,4 +1,4 @@
-//! An input together with its members in the form of the request.
+//! A typed input together with its raw members.
 
 use bytes::Bytes;
 use hearth_aws_protocol::model::Input;
@@ -6,7 +6,7 @@ use serde::de::{DeserializeOwned, Error as _};
 use serde::{Deserialize, Deserializer};
 use serde_json::{Map, Value};
 
-/// A typed input, and its members by their names. A handler takes it that stores members unchanged.
+/// A typed input and its raw members by name, for handlers that store members unchanged.
 #[derive(Clone, Debug)]
 pub struct Sent<T> {
     /// The typed input.

@@ -1,4 +1,4 @@
-//! The table of a service: its model, and a handler for each operation that Hearth has.
+//! A service's operation table: its model, and a handler for each operation that Hearth supports.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -17,19 +17,19 @@ use crate::cloudformation::Provider;
 use crate::deliveries::Deliver;
 use crate::{Context, Error, Front, Parts, Watched, WatchedKind};
 
-/// The running handler of an operation.
+/// The future of an operation's handler.
 pub type Running<'a> = Pin<Box<dyn Future<Output = Result<Answer, Error>> + Send + 'a>>;
 
-/// A handler without its types: it takes members and answers with JSON.
+/// A type-erased handler: it takes members and returns JSON.
 type Run = Box<dyn for<'a> Fn(&'a Context, Members) -> Running<'a> + Send + Sync>;
 
-/// The messages of an answer that is streamed, in the encoding of AWS's event streams.
+/// The messages of a streamed response, in AWS's event stream encoding.
 pub type Events = Pin<Box<dyn Stream<Item = Bytes> + Send>>;
-/// The start of such an answer.
+/// The future that opens a streamed response.
 pub type Opening<'a> = Pin<Box<dyn Future<Output = Result<Events, Error>> + Send + 'a>>;
 type Open = Box<dyn for<'a> Fn(&'a Context, Members) -> Opening<'a> + Send + Sync>;
 
-/// Where resources are, to make their ARNs.
+/// The region and account needed to build ARNs.
 #[derive(Clone, Copy, Debug)]
 pub struct Scope<'a> {
     /// The region of the cluster.
@@ -46,26 +46,25 @@ impl Scope<'_> {
     }
 }
 
-/// The function that checks the constraints of an input in the place of the model.
+/// A function that validates an input instead of the model's constraints.
 pub type Validate = fn(&'static Operation, &Members) -> Result<(), Error>;
 
-/// The function that does the work of an account that is due by the clock, such as the rotation of
-/// secrets.
+/// A function that does an account's periodic work, such as rotating secrets.
 pub type Upkeep = for<'a> fn(&'a Context) -> Kept<'a>;
-/// The end of that work.
+/// The future of a periodic task.
 pub type Kept<'a> = Pin<Box<dyn Future<Output = Result<(), Error>> + Send + 'a>>;
 
-/// The function that does the work of a service which never ends, such as the operations on stacks.
-/// Every gateway runs it from its start to its end. The context is that of no particular account:
-/// [`Context::in_account`] makes one for an account.
+/// A service's long-running background task, such as running stack operations. Every gateway runs
+/// it for its whole lifetime. The context belongs to no particular account: [`Context::in_account`]
+/// creates one for an account.
 pub type Work = fn(Context) -> Working;
-/// That work.
+/// The future of a background task.
 pub type Working = Pin<Box<dyn Future<Output = ()> + Send>>;
 
-/// The function that adds a part of a node to the others.
+/// A function that adds a component to a node's components.
 type Have = fn(Parts) -> Parts;
 
-/// The functions that a service has beside its handlers.
+/// A service's hooks, besides its handlers.
 #[derive(Clone, Copy, Default)]
 struct OwnWays {
     validate: Option<Validate>,
@@ -74,23 +73,23 @@ struct OwnWays {
     front: Option<Front>,
     deliver: Option<Deliver>,
     provider: Option<&'static Provider>,
-    /// The operations that end with their client.
+    /// The operations that are cancelled when their client disconnects.
     abandoned: &'static [&'static str],
 }
 
-/// The table of a service.
+/// A service's operation table and hooks.
 pub struct Service {
-    /// The service as AWS's model has it.
+    /// AWS's model of the service.
     pub model: &'static Model,
     pub(crate) access: AccessRules,
     handlers: BTreeMap<&'static str, Run>,
-    /// The handlers with a streamed answer.
+    /// The handlers with a streamed response.
     streams: BTreeMap<&'static str, Open>,
     own: OwnWays,
-    /// Why Hearth does not have some operations.
+    /// Why Hearth does not support some operations.
     lacking: BTreeMap<&'static str, &'static str>,
     watched: Vec<WatchedKind>,
-    /// The parts of a node that the service alone uses, and that begin empty.
+    /// The service's own node components, which start empty.
     parts: Vec<Have>,
 }
 
@@ -105,9 +104,9 @@ impl fmt::Debug for Service {
 /// An asynchronous function with a context and an input. The trait is implemented for all such
 /// functions, and must not be implemented by hand.
 pub trait Handler<'a, I> {
-    /// The output; `()` of an operation without one.
+    /// The output; `()` for an operation without one.
     type Output: Output;
-    /// The running function.
+    /// The future that the function returns.
     type Future: Future<Output = Result<Self::Output, Error>> + Send + 'a;
     /// Calls the function.
     fn call(self, cx: &'a Context, input: I) -> Self::Future;
@@ -126,10 +125,10 @@ where
     }
 }
 
-/// An asynchronous function that begins a streamed answer. The trait is implemented for all such
+/// An asynchronous function that starts a streamed response. The trait is implemented for all such
 /// functions, and must not be implemented by hand.
 pub trait StreamHandler<'a, I> {
-    /// The running function.
+    /// The future that the function returns.
     type Future: Future<Output = Result<Events, Error>> + Send + 'a;
     /// Calls the function.
     fn open(self, cx: &'a Context, input: I) -> Self::Future;
@@ -147,7 +146,7 @@ where
 }
 
 impl Service {
-    /// Makes a service without operations.
+    /// Creates a service without operations.
     pub fn new(model: &'static Model, resources: Resources) -> Self {
         Self {
             model,
@@ -161,27 +160,28 @@ impl Service {
         }
     }
 
-    /// Gives each node a part for this service alone, such as a cache. It begins with its default, and
-    /// [`Context::part`] returns it.
+    /// Gives each node a component for this service only, such as a cache. It starts with its
+    /// default value, and [`Context::part`] returns it.
     #[must_use]
     pub fn having<T: Default + Send + Sync + 'static>(mut self) -> Self {
         self.parts.push(|parts| parts.with(Arc::new(T::default())));
         self
     }
 
-    /// Adds the parts of the service to those of a node.
+    /// Adds the service's components to those of a node.
     pub fn with_parts(&self, parts: Parts) -> Parts {
         self.parts.iter().fold(parts, |parts, have| have(parts))
     }
 
-    /// Checks inputs by rules of the service's own.
+    /// Sets a custom input validation function.
     #[must_use]
     pub fn validating(mut self, validate: Validate) -> Self {
         self.own.validate = Some(validate);
         self
     }
 
-    /// Names the reason why Hearth does not have some operations. Their answers contain it.
+    /// Records why Hearth does not support some operations. Their error responses include the
+    /// reason.
     #[must_use]
     pub fn lacking(mut self, reason: &'static str, operations: &[&'static str]) -> Self {
         let named = operations.iter().map(|operation| (*operation, reason));
@@ -189,7 +189,7 @@ impl Service {
         self
     }
 
-    /// Sets the work that is done every few minutes for each account. Several gateways may do it at
+    /// Sets the task that runs every few minutes for each account. Several gateways may run it at
     /// the same time.
     #[must_use]
     pub fn every_few_minutes(mut self, upkeep: Upkeep) -> Self {
@@ -197,26 +197,26 @@ impl Service {
         self
     }
 
-    /// Sets the work that each gateway does from its start to its end.
+    /// Sets the background task that each gateway runs for its whole lifetime.
     #[must_use]
     pub fn working(mut self, work: Work) -> Self {
         self.own.work = Some(work);
         self
     }
 
-    /// Returns the work that each gateway does from its start to its end.
+    /// Returns the background task that each gateway runs for its whole lifetime.
     pub fn work(&self) -> Option<Work> {
         self.own.work
     }
 
-    /// Sets the function that makes the attempts of the service's deliveries.
+    /// Sets the function that attempts the service's deliveries.
     #[must_use]
     pub fn delivering(mut self, deliver: Deliver) -> Self {
         self.own.deliver = Some(deliver);
         self
     }
 
-    /// Returns the function that makes the attempts of the service's deliveries.
+    /// Returns the function that attempts the service's deliveries.
     pub fn deliver(&self) -> Option<Deliver> {
         self.own.deliver
     }
@@ -233,31 +233,32 @@ impl Service {
         self.own.provider
     }
 
-    /// Names the operations that end as soon as their client leaves. The others run to their end.
+    /// Sets the operations that are cancelled when their client disconnects. The others run to
+    /// completion.
     #[must_use]
     pub fn abandoning(mut self, operations: &'static [&'static str]) -> Self {
         self.own.abandoned = operations;
         self
     }
 
-    /// Whether an operation ends as soon as its client leaves.
+    /// Whether an operation is cancelled when its client disconnects.
     pub fn is_abandoned(&self, operation: &str) -> bool {
         self.own.abandoned.contains(&operation)
     }
 
-    /// Sets the addresses that the service serves itself.
+    /// Sets the frontend for the URLs that the service serves itself.
     #[must_use]
     pub fn serving(mut self, front: Front) -> Self {
         self.own.front = Some(front);
         self
     }
 
-    /// Returns the addresses that the service serves itself.
+    /// Returns the frontend for the URLs that the service serves itself.
     pub fn front(&self) -> Option<&Front> {
         self.own.front.as_ref()
     }
 
-    /// Has every gateway mirror the documents of a type.
+    /// Makes every gateway mirror the documents of a type.
     #[must_use]
     pub fn watching<T: Watched>(mut self) -> Self {
         self.watched.push(WatchedKind::of::<T>());
@@ -269,7 +270,7 @@ impl Service {
         self.watched.iter().copied()
     }
 
-    /// Adds a handler. Its input type says which operation it is of.
+    /// Adds a handler. Its input type determines the operation.
     ///
     /// # Panics
     /// The model has no operation with this input.
@@ -283,7 +284,7 @@ impl Service {
         self.on_operation(operation, handler)
     }
 
-    /// Returns the operation with an input.
+    /// Returns the operation that has this input type.
     fn taking<I: Input>(&self) -> &'static str {
         let takes = |one: &&Operation| one.input.is_some_and(|input| input.name == I::SHAPE);
         let operation = self.model.operations.iter().find(takes);
@@ -292,7 +293,7 @@ impl Service {
             .name
     }
 
-    /// Adds a handler with a streamed answer.
+    /// Adds a handler with a streamed response.
     #[must_use]
     pub fn on_stream<I, F>(mut self, handler: F) -> Self
     where
@@ -310,7 +311,7 @@ impl Service {
         self
     }
 
-    /// Adds a handler of an operation that shares the type of its input with others.
+    /// Adds a handler for an operation that shares its input type with others.
     #[must_use]
     pub fn on_operation<I, F>(mut self, operation: &'static str, handler: F) -> Self
     where
@@ -327,8 +328,8 @@ impl Service {
         self
     }
 
-    /// Adds one handler of several operations that differ in the kind of their resource alone, such
-    /// as `TagRole` and `TagUser`. It takes the operation's name, and the members by their names.
+    /// Adds one handler for several operations that differ only in their resource kind, such as
+    /// `TagRole` and `TagUser`. It takes the operation's name, and the members by their names.
     #[must_use]
     pub fn on_each(
         mut self,
@@ -351,7 +352,7 @@ impl Service {
         self.handlers.keys().chain(self.streams.keys()).copied()
     }
 
-    /// Returns the missing operations that have a reason, by reason.
+    /// Returns the unsupported operations that have a reason, by reason.
     pub fn reasons(&self) -> BTreeMap<&'static str, Vec<&'static str>> {
         let mut reasons: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for (operation, reason) in &self.lacking {
@@ -360,7 +361,7 @@ impl Service {
         reasons
     }
 
-    /// Does the work of an account that is due by the clock, if the service has any.
+    /// Runs the service's periodic task for an account, if it has one.
     ///
     /// # Errors
     /// The documents cannot be read or changed.
@@ -374,7 +375,7 @@ impl Service {
     /// Checks the constraints of an operation's input and runs its handler.
     ///
     /// # Errors
-    /// Those of AWS; `NotImplemented` for an operation without a handler.
+    /// The operation's AWS errors, or `NotImplemented` for an operation without a handler.
     pub async fn call(
         &self,
         cx: &Context,
@@ -407,8 +408,8 @@ impl Service {
         }
     }
 
-    /// Does the same as [`Self::call`] for an operation with a streamed answer. `None`: the answer
-    /// is not streamed.
+    /// Does the same as [`Self::call`] for an operation with a streamed response. Returns `None` if
+    /// the response is not streamed.
     pub async fn stream(
         &self,
         cx: &Context,

@@ -1,5 +1,5 @@
-//! WebSockets at a front. The gateway has the protocol and its limits, and the service the
-//! messages.
+//! WebSockets at a frontend. The gateway handles the protocol and its limits, and the service
+//! handles the messages.
 
 use std::fmt;
 use std::pin::Pin;
@@ -13,28 +13,28 @@ use crate::Context;
 /// A message of a WebSocket.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Message {
-    /// A text.
+    /// A text message.
     Text(String),
-    /// Bytes.
+    /// A binary message.
     Binary(Bytes),
-    /// The end, which the service asks for.
+    /// The service's request to close the socket.
     Close,
 }
 
 /// An open WebSocket.
 #[derive(Debug)]
 pub struct Socket {
-    /// The messages of the client. They end when the client has left.
+    /// The messages from the client. The channel closes when the client disconnects.
     pub incoming: Receiver<Message>,
     /// The messages to the client.
     pub outgoing: Sender<Message>,
 }
 
-/// The running work of a service with a WebSocket.
+/// The future of a service's WebSocket session.
 pub type Talking = Pin<Box<dyn Future<Output = ()> + Send>>;
 type Talk = Box<dyn FnOnce(Context, Socket) -> Talking + Send>;
 
-/// The extension of an answer by which a front accepts a WebSocket. The answer's status is 101.
+/// A response extension by which a frontend accepts a WebSocket. The response status is 101.
 #[derive(Clone)]
 pub struct Accept(Arc<Mutex<Option<Talk>>>);
 
@@ -44,7 +44,7 @@ impl Accept {
         Self(Arc::new(Mutex::new(Some(Box::new(talk)))))
     }
 
-    /// Begins the work. Returns `None` if it has begun before.
+    /// Starts the session. Returns `None` if it was already started.
     pub fn begin(&self, cx: Context, socket: Socket) -> Option<Talking> {
         let mut talk = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         Some(talk.take()?(cx, socket))

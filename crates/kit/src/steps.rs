@@ -1,4 +1,4 @@
-//! Steps that many handlers take: change one document, list documents page by page.
+//! Common handler steps: update one document, list documents page by page.
 
 use crate::page;
 use crate::{Context, Error, Found, Stored, too_many_writers};
@@ -10,11 +10,11 @@ const EXAMINED: usize = 2_000;
 const BATCH: usize = 500;
 
 impl Context {
-    /// Changes one document, in one transaction. `change` decides, and runs again if another writer
-    /// was faster. Returns `None` if there is no such document.
+    /// Updates one document in one transaction. `change` computes the update, and runs again after
+    /// a write conflict. Returns `None` if there is no such document.
     ///
     /// # Errors
-    /// Those of `change`, after which nothing is written; other writers were always faster.
+    /// `change` fails, in which case nothing is written, or every attempt hit a conflict.
     pub async fn update<T: Stored, R>(
         &self,
         name: &str,
@@ -33,10 +33,10 @@ impl Context {
         Err(too_many_writers())
     }
 
-    /// Returns one page of a list in the order of names, and the token of the next page. The list
-    /// has the documents with names that begin with `prefix` and from which `take` makes an item.
-    /// `after` is the name in the token of the page before ([`page::after`]). A page may be short,
-    /// or even empty, while there is a next one.
+    /// Returns one page of a list in name order, and the token of the next page. The list has the
+    /// documents with names that start with `prefix` and from which `take` builds an item. `after`
+    /// is the name in the token of the previous page ([`page::after`]). A page may be short, or
+    /// even empty, while there is a next one.
     pub async fn list<T: Stored, I>(
         &self,
         prefix: &str,

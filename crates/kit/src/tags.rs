@@ -19,14 +19,14 @@ const KEY_MAX_CHARS: usize = 128;
 const VALUE_MAX_CHARS: usize = 256;
 const RESERVED_PREFIX: &str = "aws:";
 
-/// The reason why tags are rejected. `Display` has a text for services without one from AWS.
+/// The reason why tags are rejected. `Display` has a message for services that have none from AWS.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TagError {
     /// The resource would have more than 50 tags.
     TooMany,
     /// The tag with this key has an empty or long key, or a long value.
     Length(String),
-    /// A key begins with `aws:`.
+    /// A key starts with `aws:`.
     Reserved,
     /// A request has a key twice.
     Duplicate,
@@ -71,7 +71,7 @@ impl TagRules {
         self
     }
 
-    /// Accepts the reserved keys that begin with `prefix`.
+    /// Accepts the reserved keys that start with `prefix`.
     #[must_use]
     pub const fn allowing(mut self, prefix: &'static str) -> Self {
         self.allowed_prefix = Some(prefix);
@@ -133,7 +133,7 @@ impl TagRules {
 pub enum TagChange {
     /// Adds tags or changes their values.
     Set(Vec<(String, String)>),
-    /// Removes the tags with these keys. A key that the resource lacks is no error.
+    /// Removes the tags with these keys. A key that the resource lacks is not an error.
     Remove(Vec<String>),
 }
 
@@ -201,7 +201,7 @@ impl TagRequest {
     /// Applies the change, if there is one.
     ///
     /// # Errors
-    /// Those of [`TagRules::add`].
+    /// See [`TagRules::add`].
     pub fn apply(&self, tags: &mut Tags) -> Result<(), Error> {
         match &self.change {
             Some(TagChange::Set(pairs)) => self.rules.add(tags, pairs.iter().cloned())?,
@@ -215,7 +215,7 @@ impl TagRequest {
     /// document.
     ///
     /// # Errors
-    /// Those of [`TagRules::add`].
+    /// See [`TagRules::add`].
     pub fn set_and_remove(&self) -> Result<(Tags, Vec<String>), Error> {
         if let Some(TagChange::Remove(keys)) = &self.change {
             return Ok((Tags::new(), keys.clone()));
@@ -281,11 +281,11 @@ impl Service {
 }
 
 impl Context {
-    /// Applies a request to the tags of a document, and returns them. `None`: there is no such
-    /// document.
+    /// Applies a request to the tags of a document, and returns them. Returns `None` if there is no
+    /// such document.
     ///
     /// # Errors
-    /// Those of [`TagRules::add`] and [`Context::update`].
+    /// See [`TagRules::add`] and [`Context::update`].
     pub async fn apply_tags<T: Stored>(
         &self,
         name: &str,

@@ -13,7 +13,7 @@ use crate::requests::{
 };
 use crate::{Context, Failure};
 
-/// The most bytes in one batch. This is the limit of SNS; the other services accept more.
+/// The maximum batch size in bytes. This is the limit of SNS; the other services accept more.
 const BATCH_MAX_BYTES: usize = 256 * 1_024;
 /// The bytes that a service may count for an entry in addition to its content.
 const ENTRY_OVERHEAD_BYTES: usize = 64;
@@ -23,15 +23,15 @@ const ENTRY_OVERHEAD_BYTES: usize = 64;
 pub enum TargetKind {
     /// A function, which is invoked asynchronously.
     Function,
-    /// A queue of SQS.
+    /// An SQS queue.
     Queue,
-    /// A topic of SNS.
+    /// An SNS topic.
     Topic,
-    /// A bus of EventBridge.
+    /// An EventBridge bus.
     Bus,
-    /// A stream of Kinesis.
+    /// A Kinesis stream.
     KinesisStream,
-    /// A stream of Firehose.
+    /// A Firehose stream.
     FirehoseStream,
     /// A log group.
     LogGroup,
@@ -82,7 +82,7 @@ impl<'a> TargetMessage<'a> {
         (!self.attributes.is_empty()).then(|| self.attributes.clone())
     }
 
-    /// Returns the message in the form of SQS.
+    /// Returns the message in SQS format.
     pub fn for_queue(&self) -> QueueEntry<'a> {
         let trace = |header| {
             let value = MessageAttribute::text("String", header);
@@ -149,7 +149,7 @@ fn batch_len(kind: TargetKind, messages: &[TargetMessage<'_>]) -> usize {
 }
 
 impl<'a> Target<'a> {
-    /// Creates a target. A text that names no supported resource fails when a message is sent.
+    /// Creates a target. A string that names no supported resource fails when a message is sent.
     pub fn new(text: &'a str) -> Self {
         let arn = Arn::parts(text);
         Self { text, arn }
@@ -223,7 +223,7 @@ impl<'a> Target<'a> {
     /// Sends a message with the permissions of the context.
     ///
     /// # Errors
-    /// Those of [`Self::kind`] and of the target's service.
+    /// The errors of [`Self::kind`] and of the target's service.
     pub async fn send(&self, cx: &Context, message: TargetMessage<'_>) -> Result<(), Failure> {
         let name = self.arn.typed().1;
         match self.kind()? {
@@ -268,11 +268,11 @@ impl<'a> Target<'a> {
         }
     }
 
-    /// Sends messages in as few requests as possible, and returns the indices of those that the target
-    /// did not accept. No request follows a failed one, so messages keep their order.
+    /// Sends messages in as few requests as possible, and returns the indices of those that the
+    /// target did not accept. No request follows a failed one, so messages keep their order.
     ///
     /// # Errors
-    /// Those of [`Self::send`], if the first request fails.
+    /// The errors of [`Self::send`], if the first request fails.
     pub async fn send_all(
         &self,
         cx: &Context,

@@ -1,4 +1,4 @@
-//! A small service of two operations, on the platform in memory.
+//! A small service with two operations, on the in-memory platform.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;

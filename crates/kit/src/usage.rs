@@ -9,10 +9,11 @@ use hearth_core::usage::{HOUR_S, Item, Used};
 
 use crate::Context;
 
-/// The most amounts that wait. Each is of a resource in one hour. The limit is Hearth's own.
+/// The maximum number of buffered amounts. Each is for one resource and one hour. The limit is
+/// Hearth's own.
 const AMOUNTS_MAX: usize = 100_000;
 
-/// The part of a node with the usage that no worker has yet.
+/// The node component that buffers usage not yet sent to a worker.
 #[derive(Debug, Default)]
 pub struct Unbilled(Mutex<BTreeMap<Used, u64>>);
 
@@ -21,7 +22,7 @@ impl Unbilled {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Adds usage. A new amount without room is lost.
+    /// Adds usage. A new amount is dropped if the buffer is full.
     pub fn add(&self, mut used: Used) {
         let amount = std::mem::take(&mut used.amount);
         let mut amounts = self.amounts();
@@ -30,7 +31,7 @@ impl Unbilled {
         }
     }
 
-    /// Returns the usage that waits.
+    /// Returns the buffered usage.
     pub fn all(&self) -> Vec<Used> {
         let amounts = self.amounts();
         let all = amounts.iter().map(|(used, amount)| Used {
@@ -40,7 +41,7 @@ impl Unbilled {
         all.collect()
     }
 
-    /// Removes the usage that waits, and returns it.
+    /// Removes and returns the buffered usage.
     pub fn take(&self) -> Vec<Used> {
         let amounts = std::mem::take(&mut *self.amounts()).into_iter();
         let taken = amounts.map(|(used, amount)| Used { amount, ..used });
@@ -50,7 +51,7 @@ impl Unbilled {
 
 impl Context {
     /// Counts usage that an account pays for. The resource has neither region nor account:
-    /// `sqs:orders`. A node without the part [`Unbilled`] counts nothing.
+    /// `sqs:orders`. A node without the component [`Unbilled`] counts nothing.
     pub fn used(&self, owner: &AccountId, item: Item, resource: &str, amount: u32) {
         let Some(unbilled) = self.platform.parts().get::<Unbilled>() else {
             return;

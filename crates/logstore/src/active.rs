@@ -43,7 +43,7 @@ pub(crate) struct Active {
 }
 
 impl Active {
-    /// Makes a segment that has only its header.
+    /// Creates a segment that has only its header.
     pub(crate) fn create(path: PathBuf, seq: u64, header: Header) -> io::Result<Self> {
         let file = files::create(&path)?;
         let mut out = BytesMut::new();
@@ -136,7 +136,7 @@ impl Active {
         Ok(self.file.insert(file))
     }
 
-    /// Writes the waiting events. Returns the new end of the records, and the changes of the
+    /// Writes the pending events. Returns the new end of the records, and the changes of the
     /// streams.
     pub(crate) fn flush(&mut self) -> io::Result<(u64, Vec<(StreamName, Row)>)> {
         let (pending, end) = (std::mem::take(&mut self.pending), self.end);
@@ -146,10 +146,10 @@ impl Active {
         Ok((self.end, std::mem::take(&mut self.rows)))
     }
 
-    /// Cleans up after a failed flush. The waiting events are dropped, and the table is set back to
+    /// Cleans up after a failed flush. The pending events are dropped, and the table is reset to
     /// the written events.
     ///
-    /// The next flush overwrites any data behind the end. It also opens the file again, because the
+    /// The next flush overwrites any data past the end. It also reopens the file, because the
     /// failed file may not be one of those that are counted as open.
     pub(crate) fn roll_back(&mut self, table: Table) {
         self.drop_file();

@@ -1,9 +1,10 @@
-//! The work that a node does before events are written, such as to write what the events tell of.
+//! A hook that a node runs before events are written, for example to write the data that the events
+//! refer to.
 
 use std::fmt;
 use std::sync::OnceLock;
 
-/// The work. Without it, nothing happens.
+/// The hook. If it is unset, nothing happens.
 #[derive(Default)]
 pub(crate) struct Before(OnceLock<Box<dyn Fn() + Send + Sync>>);
 
@@ -14,7 +15,7 @@ impl fmt::Debug for Before {
 }
 
 impl Before {
-    /// Sets the work. Only the first call has an effect.
+    /// Sets the hook. Only the first call has an effect.
     pub(crate) fn set(&self, work: impl Fn() + Send + Sync + 'static) {
         let _ = self.0.set(Box::new(work));
     }

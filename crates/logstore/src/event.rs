@@ -6,13 +6,13 @@ use hearth_core::logs::page::{Event, Position};
 use hearth_core::logs::size::{EVENT_MAX_BYTES, EVENT_OVERHEAD_BYTES};
 use hearth_core::logs::{GroupName, StreamName};
 
-/// The longest message. Longer messages are cut. "Each log event can be no larger than 1 MB."
+/// The longest message. Longer messages are truncated. "Each log event can be no larger than 1 MB."
 pub const MESSAGE_MAX_BYTES: usize = EVENT_MAX_BYTES - EVENT_OVERHEAD_BYTES;
 
 /// The largest timestamp that a [`Position`] can hold.
 const TIMESTAMP_MAX_MS: u64 = (1 << 48) - 1;
 
-/// The bits of an ingestion number below its milliseconds: enough for a million events a
+/// The bits of an ingestion number below its milliseconds: enough for a million events per
 /// millisecond.
 const NUMBER_BITS: u32 = 20;
 
@@ -37,7 +37,7 @@ impl<'a> NewEvent<'a> {
         self.timestamp_ms.min(TIMESTAMP_MAX_MS)
     }
 
-    /// Returns the message. A message that is too long is cut between two characters.
+    /// Returns the message. A message that is too long is truncated at a character boundary.
     pub(crate) fn kept_message(&self) -> &'a [u8] {
         let Some(cut) = self.message.get(..MESSAGE_MAX_BYTES) else {
             return self.message;
@@ -138,7 +138,7 @@ mod tests {
             assert!(length <= MESSAGE_MAX_BYTES && length > MESSAGE_MAX_BYTES - 3);
             assert!(text.is_char_boundary(length));
         }
-        // Bytes that are not UTF-8 are cut at any place.
+        // Bytes that are not UTF-8 are truncated at any offset.
         assert_eq!(kept(&vec![0x80; MESSAGE_MAX_BYTES + 9]), MESSAGE_MAX_BYTES);
     }
 

@@ -14,7 +14,7 @@ use crate::table::Table;
 const FILE_MODE: u32 = 0o600;
 const FOLDER_MODE: u32 = 0o700;
 
-/// Makes a new file, and the folders above it.
+/// Creates a new file and its parent folders.
 pub(crate) fn create(path: &Path) -> io::Result<File> {
     if let Some(folder) = path.parent() {
         make_folder(folder)?;
@@ -35,7 +35,7 @@ pub(crate) fn reopen(path: &Path) -> io::Result<File> {
 }
 
 /// Closes a segment: writes footer and trailer after the records, and makes everything durable,
-/// also the file's name.
+/// including the file's name.
 pub(crate) fn seal(file: &File, path: &Path, salt: u64, end: u64, table: &Table) -> io::Result<()> {
     let mut out = BytesMut::new();
     Record::Footer(&table.encode()).put(salt, &mut out);

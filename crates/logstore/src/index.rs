@@ -1,4 +1,4 @@
-//! The index in memory of the data on disk: the segments of each group, and the streams of each
+//! The in-memory index of the data on disk: the segments of each group, and the streams of each
 //! segment. The events themselves are only on disk.
 
 use std::collections::BTreeMap;
@@ -22,12 +22,12 @@ pub(crate) struct Segment {
     /// Whether events may still be appended.
     pub(crate) is_active: bool,
     pub(crate) table: Table,
-    /// Some places between the records. A segment from before the store was opened has none.
+    /// Checkpoints at some record boundaries. A segment from before the store was opened has none.
     pub(crate) marks: Vec<Mark>,
 }
 
 impl Segment {
-    /// Returns the size of the segment's file, with its present or future footer.
+    /// Returns the size of the segment's file, with its current or future footer.
     fn file_bytes(&self) -> u64 {
         self.end + self.table.footer_bytes()
     }
@@ -37,7 +37,7 @@ impl Segment {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupSummary {
     pub name: GroupName,
-    /// The time at which the oldest stored segment was begun.
+    /// The time at which the oldest stored segment was started.
     pub created_ms: u64,
     /// The time of the earliest stored event.
     pub first_event_ms: u64,
@@ -45,7 +45,7 @@ pub struct GroupSummary {
     pub last_event_ms: u64,
     /// The bytes on disk.
     pub bytes: u64,
-    /// The time for which events are kept. `None`: for ever.
+    /// How long events are retained. `None`: for ever.
     pub retention: Option<RetentionDays>,
 }
 
@@ -87,7 +87,7 @@ impl Described for StreamSummary {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Extent {
     pub(crate) seq: u64,
-    /// The offset at which the records ended when the reader was made.
+    /// The offset at which the records ended when the reader was created.
     pub(crate) end: u64,
     /// The times of the first and the last event of the reader's streams.
     pub(crate) first_ms: u64,
@@ -185,7 +185,7 @@ impl Index {
         self.horizons.get(key).copied().unwrap_or(0)
     }
 
-    /// Returns the first time after the ingestion of all events of a group, also if the clock was
+    /// Returns the first time after the ingestion of all events of a group, even if the clock was
     /// wrong then. 0: the group has no events.
     pub(crate) fn ingested_by(&self, key: &GroupKey) -> u64 {
         let segments = self.groups.get(key).into_iter().flatten();
@@ -201,7 +201,7 @@ impl Index {
     }
 
     /// Returns the segments of a group in which every event is deleted. Segments without events are
-    /// left out.
+    /// omitted.
     pub(crate) fn behind_horizon(&self, key: &GroupKey) -> Vec<u64> {
         let horizon = self.horizon(key);
         let segments = self.groups.get(key).into_iter().flatten();
@@ -225,7 +225,7 @@ impl Index {
         self.groups.keys().cloned().collect()
     }
 
-    /// Returns the number of times that a group began to have events.
+    /// Returns the number of times that a group got its first events.
     pub(crate) fn begun(&self) -> u64 {
         self.begun
     }
@@ -251,7 +251,7 @@ impl Index {
         }
     }
 
-    /// Returns the groups, and the facts for decisions about their segments.
+    /// Returns the groups, and the data needed for decisions about their segments.
     pub(crate) fn facts(&self) -> (Vec<GroupKey>, Vec<GroupFacts>) {
         let facts = |(seq, segment): (&u64, &Segment)| SegmentFacts {
             seq: *seq,

@@ -5,13 +5,13 @@
 //! elsewhere.
 //!
 //! - **Appending never waits.** [`LogStore::append`] copies events into a bounded queue, and one
-//!   [`Writer`] takes them from it. Events without room are dropped and counted, and a line in the
-//!   stream has the number of missing events. So a flood of output costs only output of the
-//!   function that floods. It costs no invocation any time.
+//!   [`Writer`] takes them from it. Events that do not fit are dropped and counted, and a line in
+//!   the stream reports the number of missing events. So a flood of output loses only the flooding
+//!   function's own output, and never slows an invocation.
 //! - **A power cut loses the last second**, or the time that the disk needs to make all groups
 //!   durable. Events are written as they arrive. Every second each changed group is made durable
 //!   ([`StoreOptions::sync_interval_ms`]). A segment is made durable when it is closed. If only the
-//!   process ends, the events in the queue are lost.
+//!   process exits, the events in the queue are lost.
 //! - **Old events make room for new ones.** A segment is closed when it is large or old. Only whole
 //!   segments are deleted. That happens when all their events have expired. It also happens when
 //!   there are too many bytes, and then the largest groups lose segments.

@@ -1,7 +1,7 @@
-//! New events: those that arrived after a known one. A reader asks for them again and again, and each
-//! answer costs as much as it has events.
+//! Reads new events: those that arrived after a known one. A reader polls for them, and each poll's
+//! cost is proportional to the events it returns.
 //!
-//! All groups of a store share one order of arrival. So one number says how far a reader has read all
+//! All groups of a store share one arrival order, so one number says how far a reader has read all
 //! its groups.
 
 use std::fs::File;
@@ -18,13 +18,13 @@ use crate::event::{GroupKey, StoredEvent, first_number, number_ms};
 use crate::index::{Index, Segment};
 use crate::record::{HEADER_BYTES, Record, Scanner};
 
-/// The distance between two marks of a segment, in bytes.
+/// The distance between two checkpoints of a segment, in bytes.
 const MARK_BYTES: u64 = 64 * 1024;
-/// The bytes of records that one answer has. The last part may be larger.
+/// The bytes of records in one response. The last part may be larger.
 const NEWS_BYTES: u64 = 8 << 20;
 
-/// A place between two records of a segment. The events before it have numbers up to `ingested`, and
-/// the events behind it have larger ones.
+/// A checkpoint between two records of a segment. The events before it have numbers up to
+/// `ingested`, and the events after it have larger ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Mark {
     pub(crate) ingested: u64,
@@ -32,7 +32,7 @@ pub(crate) struct Mark {
 }
 
 impl Segment {
-    /// Marks the present end, if the last mark is far enough before it.
+    /// Adds a checkpoint at the current end, if the last one is far enough before it.
     pub(crate) fn mark(&mut self) {
         let last = self.marks.last().map_or(HEADER_BYTES, |mark| mark.offset);
         if self.end >= last + MARK_BYTES {
@@ -82,8 +82,8 @@ impl Segment {
     }
 }
 
-/// Returns the parts of a segment without marks, as if its events had arrived evenly after the
-/// number `from`.
+/// Returns the parts of a segment without checkpoints, as if its events had arrived evenly after
+/// the number `from`.
 fn even_parts(from: u64, last: Mark) -> Vec<(u64, u64)> {
     let count = (last.offset / MARK_BYTES).max(1);
     let step = last.ingested.saturating_sub(from) / count;
@@ -91,7 +91,7 @@ fn even_parts(from: u64, last: Mark) -> Vec<(u64, u64)> {
     (0..count).map(part).collect()
 }
 
-/// Returns the number up to which the parts fit into an answer. One part always does.
+/// Returns the number up to which the parts fit into a response. One part always does.
 fn until(mut parts: Vec<(u64, u64)>, settled: u64) -> u64 {
     parts.sort_unstable();
     let mut bytes = 0_u64;
@@ -115,8 +115,8 @@ struct Unread {
     horizon: u64,
 }
 
-/// An iterator over new events: a part of a group at a time, in the order of arrival. Reading blocks.
-/// Events that are deleted in the meantime or cannot be read are left out.
+/// An iterator over new events: a part of a group at a time, in the order of arrival. Reading
+/// blocks. Events that are deleted in the meantime or cannot be read are skipped.
 #[derive(Debug)]
 pub struct News {
     unread: IntoIter<Unread>,
@@ -161,8 +161,8 @@ impl News {
         }
     }
 
-    /// Returns the number of the last event that this answer can have. The next answer begins after
-    /// it.
+    /// Returns the number of the last event that this response can contain. The next response
+    /// starts after it.
     pub fn until(&self) -> u64 {
         self.until
     }

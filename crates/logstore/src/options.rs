@@ -8,23 +8,25 @@ pub struct StoreOptions {
     /// The node's number. It distinguishes events that several nodes ingested at the same time. It
     /// stays the same for the life of the directory.
     pub source: u32,
-    /// The most bytes of all files together. Default 1 GiB; at least four segments and two queues.
+    /// The maximum size of all files together. Default 1 GiB; at least four segments and two
+    /// queues.
     pub max_bytes: u64,
     /// The size in bytes at which a segment is closed. Default 8 MiB.
     pub segment_bytes: u64,
     /// The age at which a segment is closed, so that retention finds whole segments to delete.
     /// Default 12 hours.
     pub segment_age_ms: u64,
-    /// The most bytes that may wait to be written, and a third of them for one group. More events
-    /// are dropped and counted. Default 16 MiB.
+    /// The maximum bytes that may wait to be written, and a third of them for one group. Further
+    /// events are dropped and counted. Default 16 MiB.
     pub queue_bytes: usize,
-    /// The most bytes of memory for the index of segments and their streams, by estimate. Default
+    /// The maximum estimated bytes of memory for the index of segments and their streams. Default
     /// 64 MiB.
     pub index_bytes: u64,
-    /// The most files that the writer keeps open. Default 64. A reader has one file open at a time.
+    /// The maximum number of files that the writer keeps open. Default 64. A reader has one file
+    /// open at a time.
     pub open_files: usize,
     /// The time after which written data is made durable. It takes longer if the disk needs more
-    /// time for all groups. A power cut loses the data of this time. Default 1 second.
+    /// time for all groups. A power cut loses the data from this interval. Default 1 second.
     pub sync_interval_ms: u64,
 }
 

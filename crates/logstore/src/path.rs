@@ -15,7 +15,7 @@ use crate::event::GroupKey;
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_');
 /// The bytes of an encoded name in one folder's name. File systems allow at most 255.
 const FOLDER_BYTES: usize = 200;
-/// The end of a folder's name if the group's name goes on in the next folder.
+/// The suffix of a folder's name if the group's name continues in the next folder.
 pub(crate) const CONTINUED: char = '+';
 const EXTENSION: &str = ".log";
 
@@ -47,7 +47,7 @@ pub(crate) fn seq_of(file: &str) -> Option<u64> {
     (format!("{seq:016x}") == digits).then_some(seq)
 }
 
-/// Returns the group of a list of folders, or `None` if this module did not make them.
+/// Returns the group of a list of folders, or `None` if this module did not create them.
 pub(crate) fn name_of(folders: &[String]) -> Option<GroupName> {
     let (last, continued) = folders.split_last()?;
     let mut encoded = String::new();

@@ -8,11 +8,11 @@ use hearth_core::logs::RetentionDays;
 
 use crate::options::StoreOptions;
 
-/// The facts about a segment that decisions need.
+/// The segment metadata that decisions need.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct SegmentFacts {
     pub(crate) seq: u64,
-    /// The bytes on disk, with the present or future footer.
+    /// The bytes on disk, with the current or future footer.
     pub(crate) bytes: u64,
     /// The bytes in memory.
     pub(crate) index_bytes: u64,
@@ -22,14 +22,14 @@ pub(crate) struct SegmentFacts {
     pub(crate) is_active: bool,
 }
 
-/// The facts about a group, with its segments from the oldest to the newest.
+/// A group's metadata, with its segments from the oldest to the newest.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct GroupFacts {
     pub(crate) retention: Option<RetentionDays>,
     pub(crate) segments: Vec<SegmentFacts>,
 }
 
-/// The place of a segment: the index of its group, and its own index in the group.
+/// The position of a segment: the index of its group, and its own index in the group.
 pub(crate) type Place = (usize, usize);
 
 /// The amounts by which the store is above its limits.
@@ -90,7 +90,7 @@ pub(crate) fn surplus(groups: &[GroupFacts], excess: Excess) -> BTreeSet<Place> 
     places
 }
 
-/// Adds places until `excess` is freed. `measure` returns the amount that a segment frees.
+/// Adds segments until `excess` is freed. `measure` returns the amount that a segment frees.
 fn reclaim(
     groups: &[GroupFacts],
     mut excess: u64,
@@ -100,7 +100,7 @@ fn reclaim(
     if excess == 0 {
         return;
     }
-    // Each entry has the remaining size of a group and the place of its oldest segment.
+    // Each entry has the remaining size of a group and the position of its oldest segment.
     let mut largest = BinaryHeap::new();
     for (group, facts) in groups.iter().enumerate() {
         let oldest = (0..facts.segments.len()).find(|s| !places.contains(&(group, *s)));

@@ -1,6 +1,6 @@
 //! The queue of events that wait to be written. Its bytes are bounded, and no function can use all
-//! of them ([`Waiting`]). Events without room are dropped and counted by stream, so that a line in
-//! each stream can give their number.
+//! of them ([`Waiting`]). Events that do not fit are dropped and counted by stream, so that a line
+//! in each stream can report their count.
 //!
 //! The lock is only held to add up lengths. No thread waits for a disk while it holds the lock.
 
@@ -15,15 +15,15 @@ use tokio::sync::Notify;
 use crate::event::{GroupKey, NewEvent};
 use crate::share::Waiting;
 
-/// The bytes that an event needs in the queue in addition to its message, by estimate.
+/// The estimated bytes that an event needs in the queue in addition to its message.
 const EVENT_OVERHEAD_BYTES: usize = 64;
-/// The bytes that a batch needs in addition to its events, by estimate: names and queue entry.
+/// The estimated bytes that a batch needs in addition to its events: names and queue entry.
 const BATCH_OVERHEAD_BYTES: usize = 256;
-/// The time in which events collect before they are written. The writer does not wait so long if a
-/// caller waits for the events or if there are many.
+/// How long events accumulate before they are written. The writer does not wait this long if a
+/// caller is waiting for the events or if there are many.
 const GATHER: Duration = Duration::from_millis(50);
-/// The most streams for which dropped events are counted separately. Drops of further streams are
-/// only in the store's total.
+/// The maximum number of streams for which dropped events are counted separately. Drops of further
+/// streams are only in the store's total.
 const LOST_STREAMS_MAX: usize = 1_024;
 
 /// Events of one stream that arrived together.
@@ -37,7 +37,7 @@ pub(crate) struct Batch {
     cost: usize,
 }
 
-/// The content of the queue.
+/// The contents drained from the queue.
 #[derive(Debug, Default)]
 pub(crate) struct Taken {
     pub(crate) batches: VecDeque<Batch>,
@@ -45,7 +45,7 @@ pub(crate) struct Taken {
     pub(crate) lost: BTreeMap<(GroupKey, StreamName), u64>,
     /// The groups with newly deleted events.
     pub(crate) deleted: BTreeSet<GroupKey>,
-    /// The number of batches since the start, with these.
+    /// The number of batches since the start, including these.
     pub(crate) appended: u64,
     /// Whether the queue is closed, so that no more events arrive.
     pub(crate) is_closed: bool,
@@ -176,8 +176,8 @@ impl Queue {
         (accepted, taken)
     }
 
-    /// Records that events of a group were deleted. The index has these groups, so there are not
-    /// more of them than there.
+    /// Records that events of a group were deleted. The index has these groups, so their number is
+    /// bounded by it.
     pub(crate) fn note_deleted(&self, group: GroupKey) {
         self.state().taken.deleted.insert(group);
         self.wake.notify_one();
@@ -230,9 +230,9 @@ impl Queue {
         self.hurry.notify_one();
     }
 
-    /// Waits until an event was appended, and then a little longer, so that more events collect. It
-    /// returns early if a caller needs the events or if the time is over. A write for each event
-    /// would cost as much as the invocation that printed it.
+    /// Waits until an event was appended, and then a little longer, so that more events accumulate.
+    /// It returns early if a caller needs the events or if the timeout expires. A write for each
+    /// event would cost as much as the invocation that printed it.
     pub(crate) async fn wait(&self, at_most: Duration) {
         // The result does not matter: the writer checks the queue in any case.
         let _ = tokio::time::timeout(at_most, self.wake.notified()).await;

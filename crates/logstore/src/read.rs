@@ -28,11 +28,11 @@ use crate::select::Selection;
 /// The bytes of events that a reader keeps of all segments together. Segments that overlap share
 /// them.
 const READ_BYTES: usize = 16 << 20;
-/// The most bytes of one segment: about as much as a page.
+/// The maximum bytes buffered per segment: about as much as a page.
 const PART_MAX_BYTES: usize = 1 << 20;
-/// The fewest bytes of one segment, even if many segments overlap.
+/// The minimum bytes buffered per segment, even if many segments overlap.
 const PART_MIN_BYTES: usize = 32 * 1024;
-/// The most events of one segment.
+/// The maximum number of events buffered per segment.
 const PART_EVENTS: usize = 8_192;
 
 /// A segment to read from.
@@ -72,8 +72,8 @@ impl PartialOrd for Head {
     }
 }
 
-/// An iterator over events of some streams of a group, as they were when the reader was made.
-/// Reading blocks. Events that are deleted in the meantime or cannot be read are left out: see
+/// An iterator over events of some streams of a group, as they were when the reader was created.
+/// Reading blocks. Events that are deleted in the meantime or cannot be read are skipped: see
 /// [`Events::is_incomplete`].
 pub struct Events {
     sources: Vec<Source>,
@@ -113,7 +113,7 @@ pub(crate) struct Reading {
     pub(crate) bounds: Range<Position>,
     pub(crate) is_ascending: bool,
     pub(crate) looked_at: usize,
-    /// The earliest ingestion time. Older events are left out.
+    /// The earliest ingestion time. Older events are skipped.
     pub(crate) ingested_from_ms: u64,
     pub(crate) node: u32,
 }
@@ -210,8 +210,8 @@ impl Events {
         }
     }
 
-    /// Reads the next part of a source. If a source cannot be read, its remaining events are given
-    /// up.
+    /// Reads the next part of a source. If a source cannot be read, its remaining events are
+    /// skipped.
     fn load(&mut self, source: usize) {
         let Some(bounds) = self.sources[source].left.take() else {
             return;
@@ -265,7 +265,7 @@ fn select(
     let Some(mut scanner) = Scanner::new(input, source.end)? else {
         return Ok((selection, false));
     };
-    // The names of the streams by number. Streams that are not wanted have `None`.
+    // The names of the streams by number. Streams that are not requested have `None`.
     let mut names: Vec<Option<StreamName>> = Vec::new();
     while let Some(record) = scanner.next()? {
         match record {
@@ -302,7 +302,7 @@ fn select(
 
 /// Returns the largest number of segments that have events of the same time.
 fn overlap(extents: &[Extent]) -> usize {
-    // At each time, the segments that begin come before those that end.
+    // At each time, the segments that start come before those that end.
     let begin = extents.iter().map(|extent| (extent.first_ms, 0));
     let end = extents.iter().map(|extent| (extent.last_ms, 1));
     let mut edges: Vec<(u64, u8)> = begin.chain(end).collect();

@@ -48,7 +48,7 @@ const FOOTER: u8 = 3;
 /// The header of a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Header {
-    /// The time at which the file was made.
+    /// The time at which the file was created.
     pub(crate) opened_ms: u64,
     /// The first bytes of the input of all crcs.
     pub(crate) salt: u64,
@@ -183,7 +183,7 @@ pub(crate) fn put_trailer(footer: u64, out: &mut BytesMut) {
     out.put_slice(END);
 }
 
-/// A reader of records in their order. Other threads may write to the file behind `end` at the same
+/// A reader of records in their order. Other threads may write to the file past `end` at the same
 /// time.
 pub(crate) struct Scanner<R = BufReader<File>> {
     input: R,
@@ -215,7 +215,7 @@ impl<R: Read + Seek> Scanner<R> {
         self.header
     }
 
-    /// Goes to a record, whose offset is known from before.
+    /// Seeks to a record whose offset is already known.
     pub(crate) fn go_to(&mut self, offset: u64) -> io::Result<()> {
         self.input.seek(SeekFrom::Start(offset))?;
         self.offset = offset;
@@ -227,7 +227,7 @@ impl<R: Read + Seek> Scanner<R> {
         self.offset
     }
 
-    /// Returns the next record. `None`: the end is reached, or the record there is not whole.
+    /// Returns the next record. `None`: the end is reached, or the record there is incomplete.
     pub(crate) fn next(&mut self) -> io::Result<Option<Record<'_>>> {
         let left = self.end.saturating_sub(self.offset);
         if left < FRAME_BYTES {

@@ -1,5 +1,5 @@
 //! The recovery of a store when it is opened. For a closed segment only the footer is read. An open
-//! segment is read whole, cut after its last whole record, and closed.
+//! segment is read in full, truncated after its last complete record, and closed.
 
 use std::fs::{self, File};
 use std::io::{self, BufReader};
@@ -17,8 +17,8 @@ use crate::path::{CONTINUED, name_of, seq_of};
 use crate::record::{HEADER_BYTES, Record, Scanner};
 use crate::table::{Row, Table};
 
-/// The most folders within each other. Deeper folders are not the store's: a group's longest
-/// encoded name has 1,536 bytes, and a folder has 200 of them.
+/// The maximum folder depth. Deeper folders do not belong to the store: a group's longest encoded
+/// name has 1,536 bytes, and a folder has 200 of them.
 const DEPTH_MAX: usize = 9;
 
 /// The result of the recovery.
@@ -38,8 +38,8 @@ fn failed(operation: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Sto
     }
 }
 
-/// Returns the entries of a folder by name. Names that are not UTF-8 are not the store's, so they
-/// are left out.
+/// Returns the entries of a folder by name. Names that are not UTF-8 do not belong to the store, so
+/// they are skipped.
 fn entries(folder: &Path) -> Result<Vec<(String, PathBuf, bool)>, StoreError> {
     let mut found = Vec::new();
     for entry in fs::read_dir(folder).map_err(failed("list", folder))? {
@@ -144,8 +144,8 @@ fn read_segment(path: &Path) -> io::Result<Option<Segment>> {
     })
 }
 
-/// Deletes a file if its header was never whole. A file with an unknown header stays, because it
-/// may be from a later release.
+/// Deletes a file if its header was never completely written. A file with an unknown header stays,
+/// because it may be from a later release.
 fn without_header(path: &Path, length: u64) -> io::Result<Option<Segment>> {
     if length < HEADER_BYTES {
         fs::remove_file(path)?;
@@ -177,7 +177,7 @@ fn close(
     Ok(Some(table))
 }
 
-/// Reads all whole records. Returns the offset at which they end, and their table.
+/// Reads all complete records. Returns the offset at which they end, and their table.
 fn scan(scanner: &mut Scanner<BufReader<File>>) -> io::Result<(u64, Table)> {
     let mut table = Table::default();
     let mut names: Vec<StreamName> = Vec::new();
@@ -203,7 +203,7 @@ fn scan(scanner: &mut Scanner<BufReader<File>>) -> io::Result<(u64, Table)> {
                 let row = Row::of_event(stream, timestamp_ms, ingested, message.len());
                 table.add(name, &row);
             }
-            // The file lost its trailer, but has a whole footer.
+            // The file lost its trailer, but has a complete footer.
             Record::Footer(_) => break,
         }
         end = scanner.offset();

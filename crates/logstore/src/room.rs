@@ -1,4 +1,4 @@
-//! An upper limit of the room that new events will take. The computation is pure.
+//! An upper bound on the space that new events will use. The computation is pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,7 +12,7 @@ use crate::record::{HEADER_BYTES, event_bytes, stream_bytes};
 use crate::table::{FOOTER_BYTES, Table, row_bytes};
 
 /// Returns the most that these events may add to the files and to the index. The estimate assumes
-/// that each group begins a segment. It also assumes that each of the group's streams is in every
+/// that each group starts a segment. It also assumes that each of the group's streams is in every
 /// segment that the events may fill.
 pub(crate) fn of_groups(
     groups: &BTreeMap<GroupKey, Vec<Numbered>>,

@@ -8,10 +8,10 @@ use hearth_core::logs::page::Position;
 
 use crate::event::StoredEvent;
 
-/// The bytes of an event in addition to its message, by estimate.
+/// The estimated bytes of an event in addition to its message.
 const EVENT_OVERHEAD_BYTES: usize = 128;
 
-/// A selection that is being made.
+/// A selection in progress.
 #[derive(Debug)]
 pub(crate) struct Selection {
     is_ascending: bool,

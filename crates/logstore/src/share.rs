@@ -32,7 +32,7 @@ impl Waiting {
         add(&mut self.groups, key, bytes);
     }
 
-    /// Removes bytes that no longer wait.
+    /// Removes bytes that are no longer queued.
     pub(crate) fn subtract(&mut self, key: &GroupKey, bytes: usize) {
         self.all -= bytes;
         subtract(&mut self.accounts, &key.account, bytes);

@@ -26,7 +26,7 @@ use crate::recover::recover;
 use crate::tail::{Chunk, RING, Subscription};
 use crate::writer::Writer;
 
-/// The longest wait of [`LogStore::flushed`].
+/// The timeout of [`LogStore::flushed`].
 const FLUSHED_WITHIN: Duration = Duration::from_secs(1);
 
 /// The data that handles, readers and the writer share.
@@ -37,14 +37,15 @@ pub(crate) struct Shared {
     pub(crate) clock: SharedClock,
     pub(crate) random: SharedRandom,
     pub(crate) queue: Queue,
-    /// The number of batches that were written or given up.
+    /// The number of batches that were written or dropped.
     pub(crate) written: watch::Sender<u64>,
     /// The ingestion number up to which all events are in the index.
     pub(crate) settled: AtomicU64,
-    /// The work before each write of events.
+    /// The hook that runs before each write of events.
     pub(crate) before: Before,
     index: Mutex<Index>,
-    /// The sender of new events. The writer owns it, so that listeners notice when the writer ends.
+    /// The sender of new events. The writer owns it, so that listeners notice when the writer
+    /// exits.
     tail: broadcast::WeakSender<Chunk>,
 }
 
@@ -65,8 +66,8 @@ impl Drop for Handle {
     }
 }
 
-/// The log events on disk. Clones are the same store. When the last clone is dropped, the
-/// [`Writer`] writes the remaining events and ends.
+/// The log events on disk. Clones share the same store. When the last clone is dropped, the
+/// [`Writer`] writes the remaining events and exits.
 #[derive(Clone, Debug)]
 pub struct LogStore {
     handle: Arc<Handle>,
@@ -75,25 +76,25 @@ pub struct LogStore {
 /// A query for events of a group.
 #[derive(Clone, Debug)]
 pub struct ReadQuery {
-    /// The wanted streams.
+    /// The requested streams.
     pub streams: Streams,
-    /// The wanted positions, from `StreamQuery::bounds` or `FilterQuery::bounds`.
+    /// The requested positions, from `StreamQuery::bounds` or `FilterQuery::bounds`.
     pub bounds: Range<Position>,
-    /// The earliest ingestion time of wanted events, in milliseconds since the epoch.
+    /// The earliest ingestion time of requested events, in milliseconds since the epoch.
     pub ingested_from_ms: u64,
     /// The order: true for the earliest event first, false for the latest.
     pub is_ascending: bool,
-    /// The most events to return. A page of some number of events needs one event more, because the
-    /// next page begins there.
+    /// The maximum number of events to return. A page needs one event more than it holds, because
+    /// the next page starts there.
     pub looked_at: usize,
 }
 
-/// The present size of the store, and its losses.
+/// The current size of the store, and its dropped events.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct StoreStats {
     /// The bytes of all segments, with the future footers of open ones.
     pub bytes: u64,
-    /// The bytes of memory of the index, by estimate.
+    /// The estimated memory of the index, in bytes.
     pub index_bytes: u64,
     /// The number of segments.
     pub segments: usize,
@@ -105,13 +106,13 @@ pub struct StoreStats {
 }
 
 impl LogStore {
-    /// Opens the store of a directory, which must belong to the store alone. The directory is made
-    /// if it is missing. Nothing is written before the [`Writer`] runs. This function reads the
-    /// footers of all segments, so it blocks.
+    /// Opens the store of a directory, which must belong to the store alone. The directory is
+    /// created if it is missing. Nothing is written before the [`Writer`] runs. This function reads
+    /// the footers of all segments, so it blocks.
     ///
     /// # Errors
-    /// The options are not valid, or the directory cannot be made or listed. A segment that cannot
-    /// be read is not an error.
+    /// The options are not valid, or the directory cannot be created or listed. A segment that
+    /// cannot be read is not an error.
     pub fn open(
         dir: &Path,
         options: StoreOptions,
@@ -142,14 +143,14 @@ impl LogStore {
         &self.handle.0
     }
 
-    /// Sets work that the writer does before each write of events. So the files have the results of
-    /// the work first, and then the events that were appended before it. The work may block.
+    /// Sets a hook that the writer runs before each write of events. So the hook's results reach
+    /// the files first, followed by the events that were appended before it. The hook may block.
     pub fn before_writes(&self, work: impl Fn() + Send + Sync + 'static) {
         self.shared().before.set(work);
     }
 
-    /// Stores events of a stream in this order. This function neither waits nor fails. Events
-    /// without room are dropped and counted, and a line in the stream has their number.
+    /// Stores events of a stream in this order. This function neither waits nor fails. Events that
+    /// do not fit are dropped and counted, and a line in the stream reports their count.
     pub fn append(
         &self,
         account: &AccountId,
@@ -176,7 +177,7 @@ impl LogStore {
 
     /// Deletes the events of a group that were ingested before a time, in milliseconds since the
     /// epoch. They are hidden from now on, and the [`Writer`] soon deletes whole segments. This
-    /// call must be repeated after the store was opened again.
+    /// call must be repeated after the store was reopened.
     pub fn delete_before(&self, account: &AccountId, group: &GroupName, ingested_before_ms: u64) {
         let key = key(account, group);
         let is_new = (self.shared().index()).set_horizon(&key, ingested_before_ms);
@@ -185,9 +186,9 @@ impl LogStore {
         }
     }
 
-    /// Deletes the events of a group that are written by now, and those that were ingested before a
-    /// time. This includes events with a later ingestion time, from when the clock was ahead.
-    /// Otherwise this function works like [`LogStore::delete_before`].
+    /// Deletes the events of a group that have been written so far, and those that were ingested
+    /// before a time. This includes events with a later ingestion time, from when the clock was
+    /// ahead. Otherwise this function works like [`LogStore::delete_before`].
     pub fn delete_written(&self, account: &AccountId, group: &GroupName, ingested_before_ms: u64) {
         let written_ms = self.shared().index().ingested_by(&key(account, group));
         self.delete_before(account, group, ingested_before_ms.max(written_ms));
@@ -199,14 +200,14 @@ impl LogStore {
         keys.into_iter().map(|k| (k.account, k.group)).collect()
     }
 
-    /// Returns the number of times that a group began to have events. Groups that existed when the
+    /// Returns the number of times that a group got its first events. Groups that existed when the
     /// store was opened count, too. A changed number means that [`LogStore::groups_all`] may have a
     /// new group.
     pub fn groups_begun(&self) -> u64 {
         self.shared().index().begun()
     }
 
-    /// Waits until all events that were appended by now can be read, but at most one second.
+    /// Waits until all events that were appended so far can be read, but at most one second.
     pub async fn flushed(&self) {
         let appended = self.shared().queue.appended();
         let mut written = self.shared().written.subscribe();
@@ -226,7 +227,7 @@ impl LogStore {
         self.shared().index().streams(&key(account, group))
     }
 
-    /// Returns the events of a group that are written by now. The iterator blocks.
+    /// Returns the events of a group that have been written so far. The iterator blocks.
     pub fn events(&self, account: &AccountId, group: &GroupName, query: ReadQuery) -> Events {
         let (shared, key) = (self.shared(), key(account, group));
         let (extents, horizon) = {
@@ -268,7 +269,7 @@ impl LogStore {
     }
 
     /// Subscribes to new events of some groups. They are sent as they are written. Returns `None`
-    /// if the writer has ended.
+    /// if the writer has exited.
     pub fn subscribe(
         &self,
         account: &AccountId,
@@ -280,7 +281,7 @@ impl LogStore {
         Some(subscription)
     }
 
-    /// Returns the present sizes and counts.
+    /// Returns the current sizes and counts.
     pub fn stats(&self) -> StoreStats {
         let (bytes, index_bytes, segments) = self.shared().index().sums();
         let (queued_bytes, dropped) = self.shared().queue.counts();
@@ -293,8 +294,8 @@ impl LogStore {
         }
     }
 
-    /// Closes the store for new events. The [`Writer`] writes the waiting events, closes all
-    /// segments and ends.
+    /// Closes the store for new events. The [`Writer`] writes the pending events, closes all
+    /// segments and exits.
     pub fn close(&self) {
         self.shared().queue.close();
     }

@@ -8,14 +8,14 @@ use hearth_core::logs::StreamName;
 
 use crate::record::{FRAME_BYTES, TRAILER_BYTES, take};
 
-/// The most bytes of a table, roughly: see `StoreOptions::table_bytes`.
+/// The maximum size of a table, roughly: see `StoreOptions::table_bytes`.
 pub(crate) const TABLE_MAX_BYTES: u64 = 1 << 20;
 /// The length of a row without the name.
 const ROW_BYTES: u64 = 46;
-/// The bytes of memory for a row in addition to its bytes on disk, by estimate: nodes of trees, and
-/// the name's allocation.
+/// The estimated memory for a row in addition to its bytes on disk: tree nodes, and the name's
+/// allocation.
 const ROW_MEMORY_BYTES: u64 = 64;
-/// The bytes of memory for a segment in addition to its table, by estimate.
+/// The estimated memory for a segment in addition to its table, in bytes.
 const SEGMENT_MEMORY_BYTES: u64 = 256;
 
 /// A summary of a stream's events in one segment or in several.
@@ -101,7 +101,7 @@ impl Table {
         self.bytes
     }
 
-    /// Returns the bytes of the table in memory, by estimate.
+    /// Returns the table's estimated memory, in bytes.
     pub(crate) fn memory_bytes(&self) -> u64 {
         Self::memory_bytes_of(self.rows.len(), self.bytes)
     }
@@ -203,7 +203,7 @@ mod tests {
         assert_eq!(encoded.len() as u64, table.bytes());
         assert_eq!(Table::decode(&encoded), Some(table));
         for cut in 1..encoded.len() {
-            // A cut after a whole row leaves a smaller table that is valid.
+            // Truncating after a complete row leaves a smaller table that is valid.
             let is_row = cut as u64 == row_bytes(&name("a"));
             assert_eq!(Table::decode(&encoded[..cut]).is_some(), is_row);
         }

@@ -1,6 +1,6 @@
-//! The listeners that get events as they are written. They share one ring. A listener that is too
-//! slow misses the events that the ring no longer has, and gets a message about it. The writer
-//! never waits for listeners.
+//! The listeners that get events as they are written. They share one ring buffer. A listener that
+//! is too slow misses the events that the ring no longer has, and gets a message about it. The
+//! writer never waits for listeners.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use crate::event::{GroupKey, StoredEvent, number_ms};
 pub(crate) const RING: usize = 64;
 /// The bytes of a chunk. A chunk with one large event may have more.
 const CHUNK_BYTES: usize = 256 * 1024;
-/// The bytes of an event in addition to its message, by estimate.
+/// The estimated bytes of an event in addition to its message.
 const EVENT_OVERHEAD_BYTES: usize = 128;
 
 /// An event with its group.
@@ -69,7 +69,7 @@ pub(crate) fn chunks(
 pub enum Heard {
     /// Events of the subscribed groups and streams, in the order of arrival. There is at least one.
     Events(Vec<(GroupName, StoredEvent)>),
-    /// The listener was too slow and missed events. Some of them may have been of its groups.
+    /// The listener was too slow and missed events. Some of them may have belonged to its groups.
     Missed,
 }
 
@@ -97,7 +97,7 @@ impl Subscription {
         }
     }
 
-    /// Returns the next events, or `None` if the writer has ended. The future may be dropped while
+    /// Returns the next events, or `None` if the writer has exited. The future may be dropped while
     /// it waits, and no events are missed.
     pub async fn next(&mut self) -> Option<Heard> {
         loop {

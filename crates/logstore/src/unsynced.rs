@@ -12,7 +12,7 @@ use crate::event::GroupKey;
 #[derive(Debug, Default)]
 pub(crate) struct Unsynced {
     waiting: VecDeque<(GroupKey, u64)>,
-    /// The number of groups, from the first, that belong to the present round.
+    /// The number of groups, from the first, that belong to the current round.
     due: usize,
 }
 
@@ -22,7 +22,7 @@ impl Unsynced {
         self.waiting.push_back((key, seq));
     }
 
-    /// Begins a round of all groups that wait by now.
+    /// Starts a round with all groups that are currently waiting.
     pub(crate) fn begin(&mut self) {
         self.due = self.waiting.len();
     }

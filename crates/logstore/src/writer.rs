@@ -37,7 +37,7 @@ const FLUSH_BYTES: u64 = 1 << 20;
 /// The time between two checks for expired events. Retention is counted in days.
 const SWEEP_MS: u64 = 60_000;
 /// The time in a step after which no further segment is made durable or closed for its age. The
-/// queue has room for some hundred milliseconds of much output, and a disk may need some of them
+/// queue has room for a few hundred milliseconds of heavy output, and a disk may need some of them
 /// for each segment.
 const TEND_MS: u64 = 100;
 /// The shortest time between two messages in the node's own log about failed writes.
@@ -59,7 +59,7 @@ pub struct Writer {
     unsynced: Unsynced,
     last_seq: u64,
     last_ingested: u64,
-    /// The time at which the last round of making groups durable began.
+    /// The time at which the last round of making groups durable started.
     synced_ms: u64,
     swept_ms: u64,
     /// The time of the last message about a failed write.
@@ -71,7 +71,7 @@ pub struct Writer {
 impl Drop for Writer {
     fn drop(&mut self) {
         self.shared.queue.close();
-        // Callers must not wait for events that are no longer written.
+        // Callers must not wait for events that will never be written.
         self.shared.written.send_replace(u64::MAX);
     }
 }
@@ -120,7 +120,7 @@ impl Writer {
         }
     }
 
-    /// Writes the waiting events and maintains the files. This function blocks. It returns true if
+    /// Writes the pending events and maintains the files. This function blocks. It returns true if
     /// the store was closed: then everything is written, and no more events arrive.
     pub fn step(&mut self) -> bool {
         let mut taken = self.shared.queue.take();
@@ -146,7 +146,7 @@ impl Writer {
         self.shared.written.send_replace(appended);
         if self.tail.receiver_count() > 0 {
             for chunk in chunks(groups, self.shared.options.source) {
-                // The last listener may have ended in the meantime.
+                // The last listener may have exited in the meantime.
                 let _ = self.tail.send(chunk);
             }
         }
@@ -159,7 +159,7 @@ impl Writer {
     }
 
     /// Returns the events of each group in the order of arrival, with their numbers. If a stream
-    /// has dropped events, a line with their number follows its events.
+    /// has dropped events, a line with their count follows its events.
     fn number(&mut self, taken: Taken) -> BTreeMap<GroupKey, Vec<Numbered>> {
         let now_ms = self.shared.clock.unix_ms();
         let mut groups: BTreeMap<GroupKey, Vec<Numbered>> = BTreeMap::new();
@@ -203,7 +203,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Returns the group's segment, and makes a new one if there is none.
+    /// Returns the group's segment, and creates a new one if there is none.
     fn active_of(&mut self, key: &GroupKey) -> io::Result<&mut Active> {
         if !self.active.contains_key(key) {
             let seq = self.last_seq + 1;
@@ -213,7 +213,7 @@ impl Writer {
                 salt: self.shared.random.u64(),
             };
             let path = path::segment(&self.shared.dir, key, seq);
-            // A number is used only once, also if this attempt fails.
+            // A number is used only once, even if this attempt fails.
             self.last_seq = seq;
             let active = Active::create(path, seq, header)?;
             let segment = Segment {
@@ -234,7 +234,7 @@ impl Writer {
             .expect("it is there or was inserted"))
     }
 
-    /// Records the use of a group's file. If too many files are open, the one with the oldest use
+    /// Records the use of a group's file. If too many files are open, the least recently used one
     /// is closed.
     fn touch(&mut self, key: &GroupKey) {
         let Some(active) = self.active.get_mut(key) else {
@@ -275,7 +275,7 @@ impl Writer {
         }
     }
 
-    /// Closes a group's segment. The next event begins a new one.
+    /// Closes a group's segment. The next event starts a new one.
     fn close(&mut self, key: &GroupKey) {
         let Some(active) = self.active.remove(key) else {
             return;
@@ -304,7 +304,7 @@ impl Writer {
         }
     }
 
-    /// Does the regular maintenance.
+    /// Runs periodic maintenance.
     fn tend(&mut self) {
         let shared = Arc::clone(&self.shared);
         let (now, options) = (UnixMs(shared.clock.unix_ms()), &shared.options);
@@ -347,13 +347,13 @@ impl Writer {
     }
 
     /// Makes groups durable in turn, as many as there is time for in a step, and at least one. The
-    /// next step goes on with the others, after it has written the new output of functions.
+    /// next step continues with the others, after it has written the new output of functions.
     fn sync(&mut self) {
         let until_ms = self.shared.clock.monotonic_ms().saturating_add(TEND_MS);
         while let Some((key, seq)) = self.unsynced.take() {
             let active = self.active.get_mut(&key);
             let Some(active) = active.filter(|active| active.seq == seq) else {
-                // The segment was deleted, or it was closed and is durable by that. The group's
+                // The segment was deleted, or it was closed and is therefore durable. The group's
                 // next segment has its own entry.
                 continue;
             };
@@ -452,7 +452,7 @@ impl Writer {
     }
 }
 
-/// Whether it is time for a new message. If so, the present time is recorded as that of the last
+/// Whether it is time for a new message. If so, the current time is recorded as that of the last
 /// message.
 fn is_due(said_ms: &mut Option<u64>, now_ms: u64, every_ms: u64) -> bool {
     let is_due = said_ms.is_none_or(|said_ms| now_ms.saturating_sub(said_ms) >= every_ms);
@@ -463,7 +463,7 @@ fn is_due(said_ms: &mut Option<u64>, now_ms: u64, every_ms: u64) -> bool {
 }
 
 /// Puts events into a segment until it is full or there is enough data for a write. Returns the
-/// number of events. 0: the segment was full before.
+/// number of events. 0: the segment was already full.
 fn put_some(active: &mut Active, events: &[Numbered], options: &StoreOptions) -> usize {
     let mut put = 0;
     for event in events {

@@ -25,15 +25,16 @@ use crate::shutdown::Shutdown;
 /// to a tenant, because gateways do not know the admin ports of other nodes.
 pub const SERVER: &str = "hearth-admin";
 
-/// The most connections served at a time: probes and a few scrapers. More connections wait in the
-/// kernel's queue.
+/// The maximum number of concurrent connections: probes and a few scrapers. More connections wait
+/// in the kernel's queue.
 const MAX_CONNECTIONS: usize = 64;
 
-/// The header timeout. A client that has not sent its headers by then is cut off (slow loris, idle
-/// connections).
+/// The header timeout. A client that has not sent its headers by then is disconnected (slow loris,
+/// idle connections).
 const HEADER_READ_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The longest life of one connection. A client that does not read its answer loses its place then.
+/// The maximum lifetime of one connection. A client that does not read its response loses its slot
+/// then.
 const CONNECTION_LIMIT: Duration = Duration::from_secs(300);
 
 /// The pause after a failed accept, so that the accept is not retried in a busy loop. The usual
@@ -43,9 +44,9 @@ const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 /// The endpoints of the admin port.
 #[derive(Debug, Clone)]
 pub struct Admin {
-    /// The source of the answers to `/healthz` and `/readyz`.
+    /// The source of the responses to `/healthz` and `/readyz`.
     pub health: Health,
-    /// The source of the answers to `/metrics`.
+    /// The source of the responses to `/metrics`.
     pub metrics: Metrics,
 }
 
@@ -63,7 +64,7 @@ impl Admin {
 
     async fn serve(self, mut listener: Box<dyn NetListener>, header_timeout: Duration) {
         let places = Arc::new(Semaphore::new(MAX_CONNECTIONS));
-        // The connections end when this future is dropped, because the set is dropped with it.
+        // The connections close when this future is dropped, because the set is dropped with it.
         let mut connections = tokio::task::JoinSet::new();
         loop {
             let place = Arc::clone(&places)

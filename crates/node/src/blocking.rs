@@ -1,7 +1,7 @@
 //! Blocking work (files, hashing), kept away from the async tasks, which must not wait for it.
 //!
-//! A simulation has one thread: threads would end in an order that no seed repeats. It switches its
-//! whole process to [`run_inline`].
+//! A simulation has one thread: threads would finish in an order that no seed repeats. It switches
+//! its whole process to [`run_inline`].
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -15,11 +15,11 @@ pub fn run_inline() {
     INLINE.store(true, Ordering::Relaxed);
 }
 
-/// Does the work on a thread that may block. Work that has begun goes on even if the future is
+/// Does the work on a blocking thread. Work that has started continues even if the future is
 /// dropped.
 ///
 /// # Errors
-/// The work panicked, or the runtime is ending.
+/// The work panicked, or the runtime is shutting down.
 pub async fn run<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, JoinError> {

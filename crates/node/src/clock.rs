@@ -16,9 +16,9 @@ pub trait Clock: Debug + Send + Sync + 'static {
     /// jump forward or back.
     fn unix_ms(&self) -> u64;
 
-    /// Returns the milliseconds since some fixed moment. This clock never goes back. It goes on
-    /// while the machine sleeps (CLOCK_BOOTTIME), so that a lease cannot outlive a suspended
-    /// laptop.
+    /// Returns the milliseconds since some fixed moment. This clock never goes back. It keeps
+    /// running while the machine sleeps (CLOCK_BOOTTIME), so that a lease cannot outlive a
+    /// suspended laptop.
     fn monotonic_ms(&self) -> u64;
 
     /// Returns the monotonic time in microseconds, for durations that are reported to users.
@@ -30,8 +30,9 @@ pub trait Clock: Debug + Send + Sync + 'static {
 /// A clock that the parts of a node share.
 pub type SharedClock = Arc<dyn Clock>;
 
-/// Sleeps until the monotonic time is the next multiple of the period. Periodic tasks that wait so
-/// are woken together. On an idle machine, a wake-up costs more than the work of most such tasks.
+/// Sleeps until the monotonic time is the next multiple of the period. Periodic tasks that wait
+/// this way are woken together. On an idle machine, a wake-up costs more than the work of most such
+/// tasks.
 pub async fn next_multiple(clock: &SharedClock, period_ms: u64) {
     let past_ms = clock.monotonic_ms() % period_ms.max(1);
     tokio::time::sleep(Duration::from_millis(period_ms - past_ms)).await;
@@ -96,7 +97,7 @@ impl ManualClock {
         self.monotonic_ms.fetch_add(ms, Ordering::SeqCst);
     }
 
-    /// Sets the wall clock alone, as an operator or NTP would.
+    /// Sets only the wall clock, as an operator or NTP would.
     pub fn set_unix_ms(&self, unix_ms: u64) {
         self.unix_ms.store(unix_ms, Ordering::SeqCst);
     }

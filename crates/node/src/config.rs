@@ -15,7 +15,7 @@ use std::time::Duration;
 use serde::de::{DeserializeOwned, Error as _};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// The reason why a configuration was refused. Its Display is one line for the operator.
+/// The reason why a configuration was rejected. Its Display is one line for the operator.
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
     /// The file could not be read.
@@ -39,7 +39,7 @@ pub enum ConfigError {
     },
 }
 
-/// A secret in a file of options. Its Debug does not show it.
+/// A secret in an options file. Its Debug does not show it.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Secret(pub String);
@@ -112,7 +112,7 @@ fn assert_keys_occur(value: &serde_json::Value, sample: &str) {
     }
 }
 
-/// The reason why a duration or size was refused.
+/// The reason why a duration or size was rejected.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("`{text}` is not a {what}; write for example {example}")]
 pub struct UnitError {

@@ -1,5 +1,5 @@
 //! A node's data directory. One process uses it at a time, and it belongs to one cluster and one
-//! node for life. Its files are written whole or not at all.
+//! node for life. Its files are written atomically.
 //!
 //! The stores decide on the content of the directory.
 
@@ -79,7 +79,7 @@ fn io_error<'a>(
     }
 }
 
-/// A locked data directory. The lock ends with this value or with the process.
+/// A locked data directory. The lock is released when this value is dropped or the process exits.
 #[derive(Debug)]
 pub struct DataDir {
     path: PathBuf,
@@ -87,7 +87,7 @@ pub struct DataDir {
 }
 
 impl DataDir {
-    /// Makes the directory if it is missing (mode 0700), and locks it.
+    /// Creates the directory if it is missing (mode 0700), and locks it.
     pub fn open(path: &Path) -> Result<Self, DataDirError> {
         use std::os::unix::fs::DirBuilderExt;
         fs::DirBuilder::new()

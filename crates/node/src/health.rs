@@ -42,7 +42,7 @@ struct WatchdogState {
     limit_ms: u64,
 }
 
-/// The answer to a probe.
+/// The response to a probe.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct HealthReport {
     /// The result: true gives the status 200, false 503.
@@ -51,8 +51,8 @@ pub struct HealthReport {
     pub conditions: BTreeMap<String, Condition>,
 }
 
-/// The heartbeat of one critical task. Dropping the watchdog ends the watch, because a task that
-/// ends on purpose has not failed.
+/// The heartbeat of one critical task. Dropping the watchdog stops the monitoring, because a task
+/// that exits on purpose has not failed.
 #[derive(Debug)]
 pub struct Watchdog {
     health: Health,
@@ -60,7 +60,7 @@ pub struct Watchdog {
 }
 
 impl Health {
-    /// Returns a health without conditions: ready and alive.
+    /// Returns a health state without conditions: ready and alive.
     pub fn new(clock: SharedClock) -> Self {
         Self {
             clock,
@@ -70,7 +70,8 @@ impl Health {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        // A panic elsewhere cannot have broken the maps, because each method leaves them whole.
+        // A panic elsewhere cannot have broken the maps, because each method leaves them
+        // consistent.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -82,7 +83,7 @@ impl Health {
             .insert(name.to_owned(), Condition { ready, reason });
     }
 
-    /// Marks the process as failed for good. Only a restart helps then. See [`Health::failed`].
+    /// Marks the process as failed permanently. Only a restart helps then. See [`Health::failed`].
     pub fn fail(&self, name: &str, reason: impl Into<String>) {
         let reason = reason.into();
         self.failure.send_if_modified(|first| {
@@ -95,8 +96,8 @@ impl Health {
         self.state().failures.insert(name.to_owned(), reason);
     }
 
-    /// Waits for the first failure, if there ever is one, and returns it. The caller must end the
-    /// process then, because not every node has a supervisor that asks `/healthz`.
+    /// Waits for the first failure, if there ever is one, and returns it. The caller must terminate
+    /// the process then, because not every node has a supervisor that polls `/healthz`.
     pub async fn failed(&self) -> String {
         let mut failure = self.failure.subscribe();
         let failed = failure.wait_for(Option::is_some).await;
@@ -123,7 +124,7 @@ impl Health {
         }
     }
 
-    /// Returns the answer to `/readyz`: every condition holds and the process is alive.
+    /// Returns the response to `/readyz`: every condition holds and the process is alive.
     pub fn readiness(&self) -> HealthReport {
         let mut report = self.liveness();
         for (name, condition) in &self.state().conditions {
@@ -137,7 +138,7 @@ impl Health {
         report
     }
 
-    /// Returns the answer to `/healthz`: no failure and no late watchdog.
+    /// Returns the response to `/healthz`: no failure and no late watchdog.
     pub fn liveness(&self) -> HealthReport {
         let now_ms = self.clock.monotonic_ms();
         let state = self.state();

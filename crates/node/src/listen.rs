@@ -19,7 +19,7 @@ pub enum ListenError {
         "{addr} is already in use; choose another with --listen or stop the process holding it"
     )]
     InUse {
-        /// The address that was asked for.
+        /// The address that was requested.
         addr: String,
     },
     /// The port is below 1024 and needs a privilege.
@@ -27,13 +27,13 @@ pub enum ListenError {
         "no permission to listen on {addr}; choose a port of 1024 or above, or grant CAP_NET_BIND_SERVICE"
     )]
     Permission {
-        /// The address that was asked for.
+        /// The address that was requested.
         addr: String,
     },
-    /// The address is of another machine.
+    /// The address belongs to another machine.
     #[error("{addr} is not an address of this machine; choose another with --listen")]
     NotLocal {
-        /// The address that was asked for.
+        /// The address that was requested.
         addr: String,
     },
     /// The text is not an address.
@@ -45,7 +45,7 @@ pub enum ListenError {
     /// Any other error.
     #[error("cannot listen on {addr}")]
     Other {
-        /// The address that was asked for.
+        /// The address that was requested.
         addr: String,
         /// The system's error.
         #[source]

@@ -1,4 +1,4 @@
-//! The network interface of the roles. A role connects and listens through [`Net`], so that a
+//! The network abstraction of the roles. A role connects and listens through [`Net`], so that a
 //! simulation can replace TCP.
 //!
 //! HTTP/2 and gRPC are in the module `grpc`. The reasons for a failed bind are in `listen.rs`.
@@ -25,7 +25,7 @@ pub trait Io: AsyncRead + AsyncWrite + Send + Unpin + 'static {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin + 'static> Io for T {}
 
-/// A network: it makes and accepts connections.
+/// A network: it opens and accepts connections.
 #[async_trait]
 pub trait Net: fmt::Debug + Send + Sync + 'static {
     /// Connects to `host:port`. The caller sets the deadline.
@@ -48,7 +48,7 @@ pub trait NetListener: Send + 'static {
     fn local_addr(&self) -> SocketAddr;
 }
 
-/// The other end of a connection, as far as its identity was proved.
+/// The peer of a connection, as far as its identity was proved.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub enum Caller {
     /// An unknown client: the connection is plaintext.
@@ -68,7 +68,7 @@ pub struct NetStream {
     /// Set until the first byte is read, on a connection that must not be TLS. The inner value
     /// records whether such a mistake was logged.
     unheard: Option<Option<Arc<LoggedOnce>>>,
-    /// A server's place for this connection. It is free again when the connection is dropped.
+    /// A server's slot for this connection. It is free again when the connection is dropped.
     place: Option<OwnedSemaphorePermit>,
 }
 
@@ -98,7 +98,7 @@ impl NetStream {
         self
     }
 
-    /// Gives the connection one of a server's places.
+    /// Gives the connection one of a server's connection slots.
     pub(crate) fn holding(mut self, place: OwnedSemaphorePermit) -> Self {
         self.place = Some(place);
         self

@@ -1,4 +1,5 @@
-//! The environment of a role: clock, randomness and network. A simulation replaces them by its own.
+//! The environment of a role: clock, randomness and network. A simulation replaces them with its
+//! own.
 
 use crate::clock::{SharedClock, SystemClock};
 use crate::net::{SharedNet, TcpNet};

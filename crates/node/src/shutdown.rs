@@ -1,7 +1,7 @@
-//! The orderly end of a process: one cancellation for all tasks, and a deadline. Every task has a
+//! Graceful shutdown of a process: one cancellation for all tasks, and a deadline. Every task has a
 //! name and is waited for.
 //!
-//! Each component decides itself how it ends. It waits on [`Shutdown::cancelled`].
+//! Each component decides itself how it stops. It waits on [`Shutdown::cancelled`].
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -18,10 +18,12 @@ use tracing::{error, info, warn};
 
 use crate::health::Health;
 
-/// The exit code of a process that a second signal ended. Shells use the same number for SIGINT.
+/// The exit code of a process that a second signal terminated. Shells use the same number for
+/// SIGINT.
 const EXIT_INTERRUPTED: i32 = 130;
 
-/// The shutdown of a process. It starts the end, waits for it and owns the tasks. Clones share it.
+/// The shutdown of a process. It triggers the shutdown, waits for it and owns the tasks. Clones
+/// share it.
 #[derive(Debug, Clone)]
 pub struct Shutdown {
     token: CancellationToken,
@@ -30,7 +32,7 @@ pub struct Shutdown {
     names: Arc<Mutex<BTreeMap<u64, String>>>,
 }
 
-/// The tasks that had not ended at the deadline.
+/// The tasks that had not finished at the deadline.
 #[derive(Debug, thiserror::Error)]
 #[error("tasks still running at the shutdown deadline: {}", tasks.join(", "))]
 pub struct ShutdownTimeout {
@@ -38,7 +40,7 @@ pub struct ShutdownTimeout {
     pub tasks: Vec<String>,
 }
 
-/// A guard that removes a task's name when the task ends in any way, even if it is aborted.
+/// A guard that removes a task's name when the task finishes in any way, even if it is aborted.
 struct NameGuard {
     names: Arc<Mutex<BTreeMap<u64, String>>>,
     id: u64,
@@ -65,35 +67,35 @@ impl Shutdown {
         }
     }
 
-    /// Returns a token that is cancelled when the end starts. Use child tokens to cancel only a
-    /// part.
+    /// Returns a token that is cancelled when the shutdown starts. Use child tokens to cancel only
+    /// a part.
     pub fn token(&self) -> CancellationToken {
         self.token.clone()
     }
 
-    /// Starts the end and returns at once.
+    /// Starts the shutdown and returns immediately.
     pub fn start(&self) {
         self.token.cancel();
     }
 
-    /// Whether the end has started.
+    /// Whether the shutdown has started.
     pub fn is_started(&self) -> bool {
         self.token.is_cancelled()
     }
 
-    /// Waits until the end starts.
+    /// Waits until the shutdown starts.
     pub async fn cancelled(&self) {
         self.token.cancelled().await;
     }
 
-    /// Waits for the first failure and returns it, see [`Health::failed`]. The other tasks go on
-    /// until the end starts.
+    /// Waits for the first failure and returns it, see [`Health::failed`]. The other tasks continue
+    /// until the shutdown starts.
     pub async fn failed(&self) -> String {
         self.health.failed().await
     }
 
-    /// Starts a task that this process owns. A panic of the task is logged and makes the health
-    /// fail. It does not end the process by itself.
+    /// Starts a task that this process owns. A panic of the task is logged and marks the node as
+    /// failed. It does not terminate the process by itself.
     pub fn spawn<F>(&self, name: &str, task: F)
     where
         F: Future<Output = ()> + Send + 'static,
@@ -121,7 +123,8 @@ impl Shutdown {
         }
     }
 
-    /// Starts the end on SIGINT or SIGTERM. A second signal ends the process at once.
+    /// Starts the shutdown on SIGINT or SIGTERM. A second signal terminates the process
+    /// immediately.
     pub fn on_signals(&self) -> std::io::Result<()> {
         let mut interrupt = signal(SignalKind::interrupt())?;
         let mut terminate = signal(SignalKind::terminate())?;
@@ -145,8 +148,8 @@ impl Shutdown {
         Ok(())
     }
 
-    /// Waits until every task has ended. Before that it waits without a limit until the end starts.
-    /// The deadline counts from the start of the end.
+    /// Waits until every task has finished. Before that it waits without a limit until the shutdown
+    /// starts. The deadline counts from the start of the shutdown.
     pub async fn wait_with_deadline(&self, limit: Duration) -> Result<(), ShutdownTimeout> {
         self.cancelled().await;
         self.tracker.close();

@@ -1,4 +1,4 @@
-//! Log lines on their way to standard error. A thread that logs never waits for standard error.
+//! Buffers log lines for standard error. A thread that logs never waits for standard error.
 //! Otherwise an unread pipe or a stalled disk would stop the threads of the async runtime, and with
 //! them the node.
 
@@ -6,8 +6,8 @@ use std::io::{self, Write};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-/// The most bytes of lines that may wait. This is enough for some seconds of a node that logs as
-/// much as it can. More lines are dropped and counted.
+/// The maximum bytes of queued lines. This is enough for some seconds of a node that logs as much
+/// as it can. More lines are dropped and counted.
 const WAITING_MAX: usize = 4 * 1024 * 1024;
 
 /// The queue of log lines, in their order, until a thread has written them. Clones share it.
@@ -89,8 +89,8 @@ impl Lines {
     }
 }
 
-/// Adds a line and escapes the line breaks in it. Foreign text in a line must not look like a line
-/// of this node.
+/// Adds a line and escapes the line breaks in it. Untrusted text in a line must not look like a
+/// line of this node.
 fn add(waiting: &mut Vec<u8>, line: &[u8]) {
     let end = line.len() - usize::from(line.ends_with(b"\n"));
     for byte in &line[..end] {

@@ -1,4 +1,4 @@
-//! The logs and traces of a process. They are set up once and flushed at the end. W3C trace context
+//! The logs and traces of a process. They are set up once and flushed at exit. W3C trace context
 //! carries traces between nodes.
 //!
 //! Metrics are in `metrics.rs`. The spans themselves are in the components.
@@ -44,7 +44,7 @@ static LOG: OnceLock<Lines> = OnceLock::new();
 /// The warnings that wait for standard error, if the log goes to a file.
 static ALERTS: OnceLock<Lines> = OnceLock::new();
 
-/// The target of the exported spans: our crates. The exporter's own spans would make new ones.
+/// The target of the exported spans: our crates. The exporter's own spans would create new ones.
 const TRACED_TARGETS: &str = "hearth";
 
 /// The format of log lines.
@@ -56,7 +56,7 @@ pub enum LogFormat {
     Auto,
     /// One JSON object per line.
     Json,
-    /// Text for people.
+    /// Human-readable text.
     Pretty,
 }
 
@@ -122,7 +122,7 @@ pub enum TelemetryError {
         #[source]
         source: tracing_subscriber::filter::ParseError,
     },
-    /// The exporter refused its endpoint.
+    /// The exporter rejected its endpoint.
     #[error("otlp_endpoint `{endpoint}` cannot be used")]
     Exporter {
         endpoint: String,
@@ -155,14 +155,14 @@ impl TelemetryGuard {
 impl Drop for TelemetryGuard {
     fn drop(&mut self) {
         if let Some(provider) = self.provider.take() {
-            // A collector that cannot be reached at the end must not make the shutdown fail.
+            // A collector that cannot be reached at exit must not make the shutdown fail.
             let _ = provider.shutdown_with_timeout(EXPORT_TIMEOUT);
         }
         flush_log();
     }
 }
 
-/// Waits 1 s at most until the log is written. For a process that ends without dropping the guard.
+/// Waits 1 s at most until the log is written. For a process that exits without dropping the guard.
 pub fn flush_log() {
     for lines in [&LOG, &ALERTS].into_iter().filter_map(OnceLock::get) {
         lines.wait_written(LOG_TIMEOUT);
@@ -251,7 +251,7 @@ fn exporter(
 
 /// Returns the subscriber of logs and traces. Each of the two has its own filter: phases of an
 /// invocation are DEBUG spans, which an exporter wants and a log does not. A span that neither
-/// wants is never made.
+/// wants is never created.
 fn subscriber<W>(
     options: &TelemetryOptions,
     json: bool,
@@ -302,7 +302,7 @@ where
     S: Subscriber + for<'span> LookupSpan<'span>,
     W: for<'w> MakeWriter<'w> + Send + Sync + 'static,
 {
-    // The consensus library warns of messages that an ordinary election makes void.
+    // The consensus library warns of messages that an ordinary election invalidates.
     let alarming = "warn,openraft=error,lapin=off,rskafka=off,s3s=off".parse::<Targets>();
     tracing_subscriber::fmt::layer()
         .compact()
@@ -468,8 +468,8 @@ mod tests {
         ended.await.unwrap();
     }
 
-    /// Starts a collector that answers every gRPC call with an empty message. It passes the
-    /// requests on to the test.
+    /// Starts a collector that responds to every gRPC call with an empty message. It forwards the
+    /// requests to the test.
     async fn collector() -> (String, tokio::sync::mpsc::Receiver<bytes::Bytes>) {
         use http_body_util::{BodyExt, Full};
         use hyper_util::rt::{TokioExecutor, TokioIo};

@@ -8,7 +8,7 @@ pub(crate) enum Challenge {
     Basic,
     /// A token is needed, which another server issues.
     Bearer {
-        /// The address of the token server.
+        /// The URL of the token server.
         realm: String,
         /// The registry's name at the token server.
         service: Option<String>,

@@ -1,5 +1,5 @@
-//! One request to a registry: its address, its authentication and its status. The requests for
-//! images are in [`crate::pull`].
+//! One request to a registry: its URL, its authentication and its status. The requests for images
+//! are in [`crate::pull`].
 //!
 //! ```text
 //! GET -> 200
@@ -7,7 +7,7 @@
 //! GET -> 401 Bearer -> GET realm (with name and password, if any) -> token -> GET with the token
 //! ```
 //!
-//! A token is kept for its repository until a registry refuses it.
+//! A token is cached for its repository until a registry rejects it.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -29,29 +29,30 @@ use crate::options::RegistryOptions;
 
 /// The longest wait for a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// The most redirects that are followed. Registries redirect clients to the store that has a layer.
+/// The maximum number of redirects that are followed. Registries redirect clients to the store that
+/// has a layer.
 const REDIRECTS_MAX: usize = 5;
-/// The largest answer of a token server, in bytes.
+/// The largest response from a token server, in bytes.
 const TOKEN_MAX_BYTES: usize = 256 * 1024;
-/// The most tokens that are kept. At the next one all are deleted and fetched again. Few nodes pull
-/// from so many repositories within a token's life.
+/// The maximum number of cached tokens. At the next one all are deleted and fetched again. Few
+/// nodes pull from so many repositories within a token's lifetime.
 const TOKENS_MAX: usize = 256;
 
 /// The tokens by host and repository.
 type Tokens = BTreeMap<(String, String), HeaderValue>;
 
-/// The size and time of the file of CAs. A change of them shows that the file was replaced. `None`
-/// if there is no file.
+/// The size and time of the CA file. A change of them shows that the file was replaced. `None` if
+/// there is no file.
 type Stamp = Option<(u64, SystemTime)>;
 
 /// A client for registries. Each node has one.
 #[derive(Debug)]
 pub struct Registry {
     pub(crate) options: RegistryOptions,
-    /// The HTTP client. It is made at the first request, because it reads the system's CAs, and a
-    /// node without images need not have them. A failure is not kept, because the operator may
-    /// repair the file while the node runs. The client is made again when the file of CAs was
-    /// replaced: a registry's CA does not last as long as a node.
+    /// The HTTP client. It is created at the first request, because it reads the system's CAs, and
+    /// a node without images need not have them. A failure is not cached, because the operator may
+    /// repair the file while the node runs. The client is rebuilt when the CA file was replaced: a
+    /// registry's CA does not last as long as a node.
     http: Mutex<Option<(Stamp, Client)>>,
     /// The tokens that were fetched. An image has many layers, and token servers limit the rate of
     /// requests.
@@ -163,7 +164,7 @@ impl Registry {
         Ok(made)
     }
 
-    /// Sends a request, with authentication if the registry asks for it. The returned answer has
+    /// Sends a request, with authentication if the registry asks for it. The returned response has
     /// the status 200.
     pub(crate) async fn get(&self, question: &Question<'_>) -> Result<Response, RegistryError> {
         let scheme = self.options.scheme(question.host);
@@ -214,7 +215,7 @@ impl Registry {
             .map_err(|error| question.unreachable(cause(error)))
     }
 
-    /// Returns the authorization that a registry asks for in its answer 401.
+    /// Returns the authorization that a registry asks for in its 401 response.
     async fn authorization(
         &self,
         question: &Question<'_>,
@@ -263,8 +264,8 @@ impl Registry {
         Ok(found.map(|found| format!("{}:{}", found.name, found.password)))
     }
 
-    /// Returns the address that issues a token. Plain HTTP is refused if the options do not allow
-    /// it, because the request may carry a password.
+    /// Returns the URL that issues a token. Plain HTTP is rejected if the options do not allow it,
+    /// because the request may carry a password.
     fn token_url(
         &self,
         question: &Question<'_>,
@@ -327,7 +328,7 @@ impl Registry {
     }
 }
 
-/// Returns the answer, or the error for its status.
+/// Returns the response, or the error for its status.
 fn answered(question: &Question<'_>, response: Response) -> Result<Response, RegistryError> {
     match response.status() {
         StatusCode::OK => Ok(response),
@@ -421,7 +422,7 @@ pub(crate) fn cause(error: reqwest::Error) -> String {
     causes.last().map_or_else(String::new, ToString::to_string)
 }
 
-/// Reads a whole answer. An answer that is too long is an error.
+/// Reads a whole response. A response that is too long is an error.
 pub(crate) async fn read_limited(
     question: &Question<'_>,
     mut response: Response,

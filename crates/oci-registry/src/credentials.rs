@@ -45,7 +45,7 @@ struct Entry {
     password: String,
 }
 
-/// Returns the credentials for a repository of a host, from the present content of the file. This
+/// Returns the credentials for a repository of a host, from the current content of the file. This
 /// function blocks.
 pub(crate) fn read(
     file: &Path,

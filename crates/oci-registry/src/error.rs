@@ -22,7 +22,7 @@ pub enum RegistryError {
     NotFound {
         /// The registry.
         host: String,
-        /// The image or layer that was asked for.
+        /// The image or layer that was requested.
         what: String,
     },
     /// The registry does not allow the pull.
@@ -32,39 +32,39 @@ pub enum RegistryError {
     Denied {
         /// The registry.
         host: String,
-        /// The image or layer that was asked for.
+        /// The image or layer that was requested.
         what: String,
     },
-    /// The registry did not answer, or it is out of service for now.
+    /// The registry did not respond, or it is out of service for now.
     #[error(
         "{host} cannot be asked for images: {reason}. Check the name and that it can be reached; a registry without TLS must be named by the option registries.plain_http, the CA of one with a certificate of a CA of its own by registries.ca"
     )]
     Unreachable {
         /// The registry.
         host: String,
-        /// The failure in words.
+        /// A description of the failure.
         reason: String,
     },
-    /// The answer is not one of a registry.
+    /// The response is not a valid registry response.
     #[error("{host} does not answer as a registry: {reason}")]
     Protocol {
         /// The registry.
         host: String,
-        /// The mistake in the answer.
+        /// What is wrong with the response.
         reason: String,
     },
-    /// The received bytes have another digest than expected.
+    /// The received bytes have a different digest than expected.
     #[error("{host} gave {what} with other content than its digest says. Push the image again")]
     Digest {
         /// The registry.
         host: String,
-        /// The image or layer that was asked for.
+        /// The image or layer that was requested.
         what: String,
     },
     /// The image cannot be used.
     #[error("the image cannot be used here: {0}")]
     Manifest(#[source] ManifestError),
-    /// The operator's file of credentials cannot be used.
+    /// The operator's credentials file cannot be used.
     #[error("the file of the option registries.credentials cannot be used: {reason}")]
     Credentials {
         /// The reason. It never contains the content of the file.

@@ -18,7 +18,7 @@ pub struct RegistryOptions {
     /// Registries that images may come from, `host` or `host:port`. Default none: any registry is
     /// allowed.
     pub allow: Vec<String>,
-    /// Registries and their token servers that are asked over plain HTTP. Default none.
+    /// Registries and their token servers that are accessed over plain HTTP. Default none.
     pub plain_http: Vec<String>,
     /// PEM file of CAs that are trusted in addition to the system's. Default none.
     pub ca: PathBuf,
@@ -34,7 +34,7 @@ pub struct RegistryOptions {
     pub ecr_login: PathBuf,
     /// Longest time without data from a registry. Default 30s.
     pub timeout: HumanDuration,
-    /// Mirrors by registry. They are asked before the registry itself. Default none.
+    /// Mirrors by registry. They are tried before the registry itself. Default none.
     pub mirrors: BTreeMap<String, Vec<String>>,
 }
 
@@ -91,7 +91,7 @@ pub struct RegistryOptionsError {
 }
 
 impl RegistryOptions {
-    /// Checks the options once, at the start.
+    /// Checks the options once, at startup.
     ///
     /// # Errors
     /// The first invalid host.
@@ -128,7 +128,7 @@ impl RegistryOptions {
         own
     }
 
-    /// Returns the hosts to ask for images of a registry, in order. The registry itself comes last.
+    /// Returns the hosts to try for images of a registry, in order. The registry itself comes last.
     pub(crate) fn asked_for(&self, host: &str) -> Result<Vec<String>, RegistryError> {
         let registry = registry_of(host);
         let is_it = |name: &String| registry_of(name) == registry;
@@ -142,7 +142,7 @@ impl RegistryOptions {
         Ok(mirrors.chain([registry.to_owned()]).collect())
     }
 
-    /// Returns the scheme of a registry's address.
+    /// Returns the scheme of a registry's URL.
     pub fn scheme(&self, host: &str) -> &'static str {
         if self.plain_http.iter().any(|plain| plain == host) {
             "http"

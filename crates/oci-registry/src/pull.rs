@@ -1,6 +1,6 @@
 //! The pull of a manifest with its configuration, or of a layer's blob. The digest of each is
-//! checked. If a mirror fails, the next host is asked. If no host can answer now, all are asked
-//! again a few times.
+//! checked. If a mirror fails, the next host is tried. If no host is available, all are retried a
+//! few times.
 
 use std::fs::File;
 use std::io::{self, Write as _};
@@ -19,18 +19,18 @@ use tracing::debug;
 use crate::client::{Question, Registry, cause, read_limited};
 use crate::error::RegistryError;
 
-/// The most rounds over a registry and its mirrors.
+/// The maximum number of rounds over a registry and its mirrors.
 const ROUNDS: u32 = 3;
 /// The pause before the second round. The pause before the third round is twice as long.
 const PAUSE: Duration = Duration::from_millis(200);
-/// The longest time for a manifest or a configuration.
+/// The timeout for a manifest or a configuration.
 const DOCUMENT_DEADLINE: Duration = Duration::from_secs(30);
-/// The longest time for a manifest or a configuration from all mirrors together. Most of a client's
+/// The timeout for a manifest or a configuration from all mirrors together. Most of a client's
 /// waiting time is reserved for the registry itself.
 const MIRRORS_DEADLINE: Duration = Duration::from_secs(10);
-/// The longest time for a layer: enough for 10 GB at 10 MB a second, and some reserve.
+/// The timeout for a layer: enough for 10 GB at 10 MB a second, and a margin.
 const LAYER_DEADLINE: Duration = Duration::from_secs(20 * 60);
-/// The bytes of a layer that are collected before they are written.
+/// The bytes of a layer that are buffered before they are written.
 const WRITE_BYTES: usize = 1 << 20;
 /// The name of the header with the manifest's digest, as the registry computes it.
 const CONTENT_DIGEST: &str = "docker-content-digest";
@@ -263,8 +263,8 @@ fn nobody(reference: &Reference) -> RegistryError {
     }
 }
 
-/// Returns the longest time for a document from one of `hosts` hosts. The last of them is the
-/// registry itself.
+/// Returns the timeout for a document from one of `hosts` hosts. The last of them is the registry
+/// itself.
 fn document_deadline(at: usize, hosts: usize) -> Duration {
     let mirrors = hosts.saturating_sub(1);
     if at >= mirrors {
@@ -279,7 +279,7 @@ async fn pause(round: u32) {
     }
 }
 
-/// Returns the error if another host may still be asked. Otherwise the whole pull fails with it.
+/// Returns the error if another host may still be tried. Otherwise the whole pull fails with it.
 fn passed_over(error: RegistryError) -> Result<RegistryError, RegistryError> {
     if error.is_own() {
         return Err(error);
@@ -334,7 +334,7 @@ impl<'a> Sink<'a> {
         self.write().await
     }
 
-    /// Writes and hashes the collected bytes.
+    /// Writes and hashes the buffered bytes.
     async fn write(&mut self) -> Result<(), RegistryError> {
         let Some(mut file) = self.file.take() else {
             let lost = io::Error::other("an earlier write was given up");

@@ -1,4 +1,4 @@
-//! Tests with a scripted registry on loopback that refuses, lies, redirects and fails.
+//! Tests with a scripted registry on loopback that rejects requests, lies, redirects and fails.
 //! `tests/e2e/test_images.py` uses real registries.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -12,8 +12,8 @@ use tokio::net::{TcpListener, TcpStream};
 
 use crate::{Registry, RegistryError, RegistryOptions};
 
-/// The answers by request. The key is the path, with the `authorization` if there was one. The last
-/// answer is repeated.
+/// The responses by request. The key is the path, with the `authorization` if there was one. The
+/// last response is repeated.
 type Script = BTreeMap<String, VecDeque<Answer>>;
 
 #[derive(Clone)]
@@ -60,7 +60,7 @@ impl Scripted {
         this
     }
 
-    /// Sets the answers to a path, or to a path with an authorization after it.
+    /// Sets the responses to a path, or to a path with an authorization after it.
     fn on(&self, key: &str, answers: impl IntoIterator<Item = Answer>) -> &Self {
         let answers = answers.into_iter().collect();
         self.script.lock().unwrap().insert(key.to_owned(), answers);
@@ -79,7 +79,7 @@ impl Scripted {
     }
 }
 
-/// Answers one request. A connection that does not begin with plain HTTP is closed.
+/// Serves one request. A connection that does not start with plain HTTP is closed.
 async fn answer_one(mut stream: TcpStream, script: Arc<Mutex<Script>>) {
     let mut head = Vec::new();
     while !head.ends_with(b"\r\n\r\n") {
@@ -102,7 +102,7 @@ fn reply(script: &Mutex<Script>, head: &str) -> Vec<u8> {
         None => path.to_owned(),
     };
     let mut script = script.lock().unwrap();
-    // An answer for requests without an authorization is also for those with one.
+    // A response for requests without an authorization also applies to those with one.
     let key = if script.contains_key(&key) {
         key.as_str()
     } else {
@@ -128,7 +128,7 @@ fn digest(bytes: &[u8]) -> Digest {
     Digest(Sha256::digest(bytes).into())
 }
 
-/// Makes a manifest without layers, and puts its configuration into the repository `fn`.
+/// Builds a manifest without layers, and puts its configuration into the repository `fn`.
 fn image(registry: &Scripted) -> Vec<u8> {
     let file = br#"{"os":"linux","architecture":"amd64","rootfs":{"diff_ids":[]}}"#;
     let config = digest(file);

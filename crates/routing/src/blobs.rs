@@ -1,6 +1,6 @@
-//! Code packages to and from the cluster's blob store, through any controller. A package is durable
-//! before a command names it, and is verified when it is read. `lambda/code` checks the content of
-//! packages.
+//! Transfers code packages to and from the cluster's blob store, through any controller. A package
+//! is durable before a command references it, and is verified when it is read. `lambda/code` checks
+//! the content of packages.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,7 +20,7 @@ use tonic::Status;
 use crate::budget::{Budget, Share};
 use crate::controllers::Controllers;
 
-/// The size of one piece of a package in transfer. The protocol takes at most 256 KiB.
+/// The size of one chunk of a package transfer. The protocol accepts at most 256 KiB.
 const CHUNK_BYTES: usize = 128 << 10;
 /// The time limit for one transfer of a package to or from one controller.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -33,7 +33,7 @@ pub struct Blobs {
 }
 
 impl Blobs {
-    /// Makes a client of the controllers' blob stores.
+    /// Creates a client of the controllers' blob stores.
     pub fn new(controllers: Arc<Controllers>, cluster_id: String) -> Self {
         Self {
             controllers,
@@ -43,7 +43,7 @@ impl Blobs {
 
     /// Stores a package. The package is durable when this function returns: by default, a majority
     /// of the controllers have it. The digest of the content is its name. So a package can be
-    /// stored twice without harm, and the next controller can be asked after a failure.
+    /// stored twice without harm, and the next controller can be tried after a failure.
     pub async fn put(&self, digest: &Digest, content: Bytes) -> Result<()> {
         let mut last = None;
         for controller in self.controllers.in_order() {
@@ -136,8 +136,8 @@ fn failure(status: Option<&Status>) -> Error {
                 "The cluster has no room to store the function's code.",
             )
         }
-        // The controller says what is wrong, for example a full disk. The operator's log gets this
-        // text.
+        // The controller reports the cause, for example a full disk. This message is logged for the
+        // operator.
         Some(status) => {
             tracing::warn!(%status, "a code package cannot be stored or read");
             Error::new(

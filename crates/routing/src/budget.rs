@@ -15,13 +15,13 @@ pub struct Budget {
 #[derive(Debug)]
 enum Limit {
     Fixed(usize),
-    /// The limit of a part of a shared budget: a part gets at most as much as it leaves to the
-    /// other parts.
+    /// The limit for one partition of a shared budget: it gets at most as much as it leaves free
+    /// for the others.
     Fair(Arc<Budget>),
 }
 
 impl Budget {
-    /// Makes an independent budget.
+    /// Creates an independent budget.
     pub fn new(limit: usize) -> Arc<Self> {
         Arc::new(Self {
             limit: Limit::Fixed(limit),
@@ -29,8 +29,8 @@ impl Budget {
         })
     }
 
-    /// Makes a part of this budget for one of many users. A part cannot take the whole budget: it
-    /// gets at most as much as is then left to the other parts.
+    /// Creates a partition of this budget for one of many users. A partition cannot use the whole
+    /// budget: it gets at most as much as it leaves free for the others.
     pub fn part(self: &Arc<Self>) -> Arc<Self> {
         Arc::new(Self {
             limit: Limit::Fair(Arc::clone(self)),
@@ -38,7 +38,7 @@ impl Budget {
         })
     }
 
-    /// Adds the amount to the counter. Returns whether so much was free.
+    /// Adds the amount to the counter. Returns whether that much was available.
     fn add(&self, amount: usize) -> bool {
         // Relaxed: only the sum matters, nothing else is ordered by it.
         let before = self.used.fetch_add(amount, Relaxed);
@@ -62,19 +62,19 @@ impl Budget {
         let used = self.used.load(Relaxed);
         match &self.limit {
             Limit::Fixed(limit) => limit.saturating_sub(used),
-            // The amount that this part takes now is no longer free for the other parts.
+            // The amount that this partition takes now is no longer free for the other partitions.
             Limit::Fair(whole) => whole.left().saturating_sub(used) / 2,
         }
     }
 
-    /// Takes a share if so much is free.
+    /// Reserves a share if that much is available.
     pub fn take(self: &Arc<Self>, amount: usize) -> Option<Share> {
         let share = self.empty_share();
         share.grow(amount).then_some(share)
     }
 
-    /// Takes a share even if the budget is exhausted. This is for data that is already in memory,
-    /// so that other requests get less.
+    /// Reserves a share even if the budget is exhausted. This is for data that is already in
+    /// memory, so that other requests get less.
     pub fn hold(self: &Arc<Self>, amount: usize) -> Share {
         self.add(amount);
         Share {
@@ -92,7 +92,7 @@ impl Budget {
     }
 }
 
-/// A share of a budget. The share is given back on drop.
+/// A share of a budget. The share is released on drop.
 #[derive(Debug)]
 pub struct Share {
     budget: Arc<Budget>,
@@ -100,8 +100,8 @@ pub struct Share {
 }
 
 impl Share {
-    /// Takes more of the budget. Returns `false` and takes nothing if the budget does not have so
-    /// much free.
+    /// Reserves more of the budget. Returns `false` and reserves nothing if that much is not
+    /// available.
     pub fn grow(&self, amount: usize) -> bool {
         if !self.budget.add(amount) {
             self.budget.remove(amount);

@@ -1,5 +1,5 @@
 //! Connections of this gateway to other nodes of its cluster, with their settings and identity.
-//! `hearth_node::grpc` makes the channels. The messages on them are defined elsewhere.
+//! `hearth_node::grpc` creates the channels. The messages on them are defined elsewhere.
 
 use hearth_node::config::{HumanDuration, HumanSize};
 use hearth_node::grpc::{ChannelOptions, ClusterChannel, ClusterIdentity, channel};
@@ -9,7 +9,7 @@ use tonic::Status;
 /// Largest message between nodes: a page of functions, or a response that a worker did not split.
 pub const MESSAGE_MAX_BYTES: usize = 16 << 20;
 
-/// Bytes of one log stream that may wait for their reader. All log streams of a worker share one
+/// Bytes of one log stream that may be buffered unread. All log streams of a worker share one
 /// connection. The unread bytes of many live tails must be far fewer than the connection's window,
 /// or all streams would stop.
 const LOGS_STREAM_WINDOW: HumanSize = HumanSize(128 << 10);
@@ -22,19 +22,20 @@ pub struct Dialer {
 }
 
 impl Dialer {
-    /// Makes a dialer that names the cluster to each node.
+    /// Creates a dialer that presents the cluster identity to each node.
     pub fn new(net: SharedNet, identity: ClusterIdentity) -> Self {
         Self { net, identity }
     }
 
-    /// Returns a channel that connects at its first use, and again after a loss.
+    /// Returns a channel that connects on first use and reconnects after a disconnect.
     pub(crate) fn channel(&self, addr: &str) -> Result<ClusterChannel, Status> {
         self.dial(addr, &ChannelOptions::default())
     }
 
-    /// Returns a channel to a controller. Metadata requests to a controller that is cut off wait
-    /// until its channel is found dead. Writes must resume two seconds after the loss of a leader.
-    /// If a live controller is taken for dead, that costs a second try, not an invocation.
+    /// Returns a channel to a controller. Metadata requests to a controller that is partitioned
+    /// wait until its channel is detected as dead. Writes must resume two seconds after the loss of
+    /// a leader. If a live controller is wrongly considered dead, that costs a retry, not an
+    /// invocation.
     pub(crate) fn controller(&self, addr: &str) -> Result<ClusterChannel, Status> {
         let options = ChannelOptions {
             connect_timeout: HumanDuration::from_millis(500),

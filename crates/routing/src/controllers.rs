@@ -1,9 +1,9 @@
-//! The client of the controllers. Any controller can answer. If one does not answer soon, the next
-//! one is asked as well. Silent controllers are asked last (`crate::rules::hedge`). Three kinds of
-//! operations are sent again within a deadline: those that surely did not happen, reads, and writes
-//! that the controllers carry out once by their token. Any other write that may have happened is
-//! not sent again, not even an idempotent one: between the two attempts another client may have
-//! written and received its confirmation. Code packages travel in `blobs`.
+//! The controller client. Any controller can serve a request. If one does not respond soon, the
+//! next one is tried in parallel. Unresponsive controllers are tried last (`crate::rules::hedge`).
+//! Three kinds of operations are retried within a deadline: those that definitely did not happen,
+//! reads, and writes that the controllers deduplicate by token. Any other write that may have
+//! happened is not retried, not even an idempotent one: between the two attempts another client may
+//! have written and received its confirmation. Code packages are transferred in `blobs`.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
@@ -31,13 +31,13 @@ use crate::rules::hedge::{self, ASKED_MAX, HEDGE_AFTER_MS, Known};
 /// The time limit for one attempt at one controller: longer than a commit under load, shorter than
 /// the timeout of an SDK.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
-/// The time limit for the leader's answer about permits. Invocations wait for it.
+/// The time limit for the leader's response to a permit request. Invocations wait for it.
 const CAPACITY_TIMEOUT: Duration = Duration::from_secs(2);
-/// The pause before all controllers are asked again, while they elect a leader.
+/// The pause before all controllers are tried again, while they elect a leader.
 const ROUND_PAUSE: Duration = Duration::from_millis(100);
 const HEDGE_AFTER: Duration = Duration::from_millis(HEDGE_AFTER_MS);
-/// The maximum number of known controllers. A cluster has at most five, some learners, and those
-/// that the options name.
+/// The maximum number of known controllers. A cluster has at most five, some learners, and those in
+/// the configuration.
 const CONTROLLERS_MAX: usize = 32;
 
 /// One controller.
@@ -45,39 +45,40 @@ const CONTROLLERS_MAX: usize = 32;
 pub(crate) struct Controller {
     addr: String,
     channel: Channel,
-    /// The time of the last failure to answer, on the gateway's clock, plus one. 0 means that the
-    /// last attempt was answered.
+    /// The time of the last failure to respond, on the gateway's clock, plus one. 0 means that the
+    /// last attempt got a response.
     failed_at: AtomicU64,
 }
 
-/// The client of all controllers.
+/// The client for all controllers.
 #[derive(Debug)]
 pub struct Controllers {
     known: ArcSwap<Vec<Arc<Controller>>>,
-    /// The controllers that the options name. They are never forgotten.
+    /// The configured controllers. They are never removed.
     configured: Vec<String>,
     dialer: Dialer,
     seams: Seams,
-    /// The index of the controller that answered last.
+    /// The index of the controller that responded last.
     preferred: AtomicUsize,
     /// The time limit for an operation as a whole.
     timeout: Duration,
-    /// Whether the controllers carry out an operation once, however often it is sent.
+    /// Whether the controllers deduplicate operations, executing each once however often it is
+    /// sent.
     take_once: AtomicBool,
 }
 
 /// The result of a failed attempt.
 enum Failed {
-    /// The controller did not carry out the operation.
+    /// The controller did not execute the operation.
     NotDone,
-    /// The controller cannot promise to carry out the operation once, and did not carry it out.
+    /// The controller cannot guarantee deduplication, and did not execute the operation.
     NotOnce,
-    /// The controller may have carried out the operation.
+    /// The controller may have executed the operation.
     Unknown(Error),
 }
 
 impl Controllers {
-    /// Makes a client. It connects at its first use.
+    /// Creates a client. It connects on first use.
     pub(crate) fn new(
         addrs: &[String],
         dialer: &Dialer,
@@ -107,7 +108,7 @@ impl Controllers {
         }))
     }
 
-    /// Takes the controllers that the catalog names. The controllers of the options always stay.
+    /// Adopts the controllers listed in the catalog. Configured controllers always stay.
     pub(crate) fn learn(&self, addrs: &[String]) {
         let mut wanted = self.configured.clone();
         wanted.extend(
@@ -134,7 +135,7 @@ impl Controllers {
         MonotonicMs(self.seams.clock.monotonic_ms())
     }
 
-    /// Returns all controllers in the order in which to ask them. The caller reports the result of
+    /// Returns all controllers in the order in which to try them. The caller reports the result of
     /// each attempt to [`Self::on_answer`].
     pub(crate) fn in_order(&self) -> Vec<Arc<Controller>> {
         let known = self.known.load();
@@ -160,19 +161,19 @@ impl Controllers {
             .store(self.now().0.saturating_add(1), Relaxed);
     }
 
-    /// Notes the result of an attempt. The next operation starts with a controller that answers,
-    /// and ends with the silent ones. At a lost machine, operations wait for one another's attempts
-    /// to connect.
+    /// Records the result of an attempt. The next operation tries a responsive controller first and
+    /// unresponsive ones last, because operations sent to a lost machine wait for each other's
+    /// connection attempts.
     pub(crate) fn on_answer<T>(&self, controller: &Arc<Controller>, answer: &Result<T, Status>) {
         match answer {
             Ok(_) => self.answered(controller),
             Err(status) if is_silence(status) => self.failed(controller),
-            // The controller is reachable, and another one may answer differently.
+            // The controller is reachable, and another one may respond differently.
             Err(_) => {}
         }
     }
 
-    /// Returns a client for the watch of the catalog: that of the controller after the one that was
+    /// Returns a client for the catalog watch, connected to the controller after the one that was
     /// `watched` last.
     pub(crate) fn catalog_client(
         &self,
@@ -200,7 +201,7 @@ impl Controllers {
                 return self.execute_with_retries(request, &refusals).await;
             }
             match self.execute_hedged(request, once, &refusals).await {
-                // A controller of an earlier release has joined; nothing happened.
+                // A controller running an earlier release has joined; nothing happened.
                 Err(Refused::NotOnce) => self.execute_with_retries(request, &refusals).await,
                 Err(Refused::Answer(error)) => Err(error),
                 Ok(reply) => Ok(reply),
@@ -210,9 +211,9 @@ impl Controllers {
         done.unwrap_or_else(|_| Err(refusals.answer()))
     }
 
-    /// Whether the controllers carry out an operation once, as each of their answers says. If no
-    /// answer is known, a read gets one. Otherwise the first write of a gateway, or one soon after
-    /// a controller's start, would not survive the loss of the leader.
+    /// Whether the controllers deduplicate operations, as reported in each of their responses. If
+    /// there has been no response yet, a read fetches one. Otherwise a gateway's first write, or
+    /// one soon after a controller starts, would not survive the loss of the leader.
     async fn takes_once(&self, account: &AccountId) -> bool {
         if !self.take_once.load(Relaxed) {
             let account = account.clone();
@@ -223,8 +224,7 @@ impl Controllers {
         self.take_once.load(Relaxed)
     }
 
-    /// Runs an operation that may be sent several times. The deadline of the whole operation ends
-    /// it.
+    /// Runs an operation that may be sent several times. It is bounded by the overall deadline.
     async fn execute_hedged(
         &self,
         request: &ControlRequest,
@@ -241,8 +241,8 @@ impl Controllers {
         loop {
             for controller in self.in_order() {
                 running.push(attempt(controller, call.clone(), refusals));
-                // The other controllers of a round wait for an answer, or for the moment at which
-                // an answer is late.
+                // The remaining controllers in a round are tried only after a response arrives or
+                // is overdue.
                 let Some((controller, result)) = self.next_answer(&mut running).await else {
                     continue;
                 };
@@ -266,7 +266,7 @@ impl Controllers {
         }
     }
 
-    /// Returns the next answer, or `None` when it is time to ask another controller as well.
+    /// Returns the next response, or `None` when it is time to try another controller as well.
     async fn next_answer<F>(&self, running: &mut FuturesUnordered<F>) -> Option<Attempt>
     where
         F: Future<Output = Attempt>,
@@ -292,7 +292,7 @@ impl Controllers {
         refusals: &Refusals,
     ) -> Result<ControlReply> {
         let call = encode_request(request);
-        // The deadline of the whole ends this.
+        // The overall deadline terminates this loop.
         loop {
             for controller in self.in_order() {
                 let (controller, result) = attempt(controller, call.clone(), refusals).await;
@@ -312,7 +312,7 @@ impl Controllers {
         }
     }
 
-    /// Asks the leader for permits, through any controller. Asking twice does no harm.
+    /// Asks the leader for permits, through any controller. Repeating the request is harmless.
     pub(crate) async fn need_capacity(
         &self,
         request: pb::NeedCapacityRequest,
@@ -370,11 +370,11 @@ impl Controller {
 /// A controller and the result of an attempt there.
 type Attempt = (Arc<Controller>, Result<pb::ControlAnswer, Failed>);
 
-/// The reason why an operation gave no reply.
+/// The reason why an operation produced no reply.
 enum Refused {
-    /// The controllers cannot carry out the operation once. Nothing happened.
+    /// The controllers cannot deduplicate the operation. Nothing happened.
     NotOnce,
-    /// The error that a controller answered, or the error for no answer in time.
+    /// The error that a controller returned, or a timeout error.
     Answer(Error),
 }
 
@@ -456,7 +456,7 @@ fn written_account(request: &ControlRequest) -> Option<&AccountId> {
     }
 }
 
-/// Whether no controller answered. An error from a controller itself has no cause.
+/// Whether no controller responded. An error from a controller itself has no cause.
 fn is_silence(status: &Status) -> bool {
     status.code() == Code::DeadlineExceeded || std::error::Error::source(status).is_some()
 }

@@ -1,8 +1,8 @@
-//! The draining of a gateway. A draining gateway is not ready any more, so that load balancers send
-//! requests elsewhere. It still answers all requests that arrive. Each HTTP/1.1 answer closes its
-//! connection, and HTTP/2 connections get a GOAWAY, so that clients move without a lost request. At
-//! the end of the process the gateway drains for the `drain_grace` of the options. At the
-//! operator's request it drains until the operator ends that.
+//! Gateway draining. A draining gateway reports that it is not ready, so load balancers send
+//! requests elsewhere. It still serves all requests that arrive. Each HTTP/1.1 response closes its
+//! connection, and HTTP/2 connections get a GOAWAY, so clients move without losing a request. On
+//! shutdown the gateway drains for the configured `drain_grace`. At the operator's request it
+//! drains until the operator cancels it.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
@@ -11,7 +11,8 @@ use std::time::Duration;
 use hearth_node::health::Health;
 use tokio::sync::watch;
 
-/// The wait of a gateway without connections, so that load balancers notice that it is not ready.
+/// How long a gateway without connections waits, so that load balancers notice that it is not
+/// ready.
 const UNUSED_AFTER: Duration = Duration::from_millis(500);
 /// The interval between checks for open connections.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
@@ -25,7 +26,7 @@ pub struct Drain {
     connections: Arc<AtomicUsize>,
 }
 
-/// A connection, while it is open.
+/// A guard that counts a connection while it is open.
 #[derive(Debug)]
 pub struct Open(Arc<AtomicUsize>);
 
@@ -36,7 +37,7 @@ impl Drop for Open {
 }
 
 impl Drain {
-    /// Makes the state of a gateway that takes requests.
+    /// Creates the state of a gateway that accepts requests.
     pub fn new(health: Health) -> Self {
         Self {
             health,
@@ -46,7 +47,7 @@ impl Drain {
         }
     }
 
-    /// Whether the gateway drains.
+    /// Whether the gateway is draining.
     pub fn is_on(&self) -> bool {
         *self.state.borrow()
     }
@@ -60,7 +61,7 @@ impl Drain {
         }
     }
 
-    /// Counts an accepted connection until the drop of the result.
+    /// Counts an accepted connection until the guard is dropped.
     pub fn open(&self) -> Open {
         self.connections.fetch_add(1, Relaxed);
         Open(Arc::clone(&self.connections))
@@ -85,7 +86,7 @@ impl Drain {
         }
     }
 
-    /// Drains at the end of the process. Returns when clients had time to move to another gateway.
+    /// Drains on shutdown. Returns when clients have had time to move to another gateway.
     pub async fn end(&self, grace: Duration) {
         self.is_ending.store(true, Relaxed);
         self.health.set_ready("drain", false, "shutting down");
@@ -96,7 +97,7 @@ impl Drain {
                 tokio::time::sleep(LOOK_EVERY).await;
             }
         };
-        // A client that is still connected at the end of the grace loses its connection.
+        // A client that is still connected at the end of the grace period loses its connection.
         drop(tokio::time::timeout(grace, unused).await);
     }
 }

@@ -1,6 +1,6 @@
 //! Durable functions: an invocation of one starts a durable execution, which consists of several
-//! invocations. `hearth_lambda` carries executions out. The invoke path hands invocations over, so
-//! that each way to a function can start an execution.
+//! invocations. `hearth_lambda` runs the executions. The invoke path forwards invocations to it, so
+//! that every way of invoking a function can start an execution.
 
 use std::fmt::Debug;
 use std::sync::{Arc, PoisonError, RwLock};
@@ -19,10 +19,10 @@ pub const DURABLE_CONFIG: &str = "DurableConfig";
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct DurableTerms {
-    /// The longest execution, in seconds.
+    /// The maximum execution time, in seconds.
     #[serde(rename = "ExecutionTimeout")]
     pub timeout_s: u32,
-    /// The time for which an ended execution is kept, in days.
+    /// How long a completed execution is retained, in days.
     #[serde(rename = "RetentionPeriodInDays")]
     pub retention_days: u32,
 }
@@ -45,27 +45,27 @@ impl DurableTerms {
     }
 }
 
-/// The start of an execution.
+/// The parameters for starting an execution.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Start<'a> {
-    /// The name of the execution. The same name again is the same execution.
+    /// The name of the execution. Reusing a name refers to the same execution.
     pub name: Option<&'a str>,
-    /// Whether the function's destinations hear of the end, as for events.
+    /// Whether the function's destinations are notified on completion, as for events.
     pub is_event: bool,
 }
 
-/// The service that carries out durable executions.
+/// The service that runs durable executions.
 #[async_trait]
 pub trait DurableExecutions: Debug + Send + Sync {
     /// Starts an execution and returns its ARN. When this returns, the execution survives the loss
     /// of any machine.
     async fn start(&self, call: &InvokeCall, start: Start<'_>) -> Result<String>;
 
-    /// Waits for the end of an execution.
+    /// Waits for an execution to complete.
     async fn end(&self, arn: &str) -> Result<InvokeOutcome, InvokeError>;
 }
 
-/// The place of that service in the invoke path. It is empty until the service runs.
+/// The slot for that service in the invoke path. It is empty until the service runs.
 #[derive(Debug, Default)]
 pub(crate) struct Durable(RwLock<Option<Arc<dyn DurableExecutions>>>);
 
@@ -80,7 +80,7 @@ impl Durable {
         executions.clone().ok_or_else(away)
     }
 
-    /// Runs an execution from its start to its end.
+    /// Runs an execution to completion.
     pub(crate) async fn run(&self, call: InvokeCall) -> Result<InvokeOutcome, InvokeError> {
         let executions = self.get().map_err(|_| InvokeError::NoWorker)?;
         let arn = executions.start(&call, Start::default()).await;

@@ -1,4 +1,4 @@
-//! The parts that an invocation needs, as one value.
+//! The components that an invocation needs, as one value.
 
 use std::sync::Arc;
 
@@ -11,12 +11,12 @@ use crate::invoke::Invoker;
 use crate::metrics::Metrics;
 
 /// The functions of the cluster, with the means to find and run them. A clone is another handle to
-/// the same parts.
+/// the same components.
 #[derive(Clone, Debug)]
 pub struct Functions {
     /// The functions that this gateway knows.
     pub catalog: Arc<Catalog>,
-    /// Lookups at the controllers, for functions of which the catalog may be behind.
+    /// Lookups at the controllers, for functions whose catalog entry may be stale.
     pub lookups: Arc<Lookups>,
     /// The invoke path.
     pub invoker: Arc<Invoker>,
@@ -32,12 +32,12 @@ impl Functions {
         MonotonicMs(self.seams.clock.monotonic_ms())
     }
 
-    /// Returns the time of the wall clock in milliseconds.
+    /// Returns the wall-clock time in milliseconds.
     pub fn unix_ms(&self) -> u64 {
         self.seams.clock.unix_ms()
     }
 
-    /// Makes the trace id of a run that no request caused.
+    /// Generates a trace id for a run that no request caused.
     pub fn new_trace_id(&self) -> String {
         let random = &self.seams.random;
         let chance = [random.u64(), random.u64(), random.u64()];

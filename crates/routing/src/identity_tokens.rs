@@ -1,6 +1,6 @@
-//! Identity tokens that this gateway shows on behalf of a function to get credentials of the
-//! function's role. They are like the tokens that controllers give to the function itself, but
-//! valid for some minutes only.
+//! Identity tokens that this gateway presents on behalf of a function to get credentials of the
+//! function's role. They are like the tokens that controllers issue to the function itself, but
+//! valid for only a few minutes.
 
 use hearth_core::events::FunctionKey;
 use hearth_core::iam::{Claims, DEFAULT_AUDIENCE, LAMBDA_SERVICE, TokenParameters, role_named};
@@ -11,8 +11,7 @@ use hearth_node::credentials::IdentityKey;
 use crate::events::Events;
 use hearth_kit::Directory;
 
-/// The lifetime of a token, in milliseconds. It covers one exchange and the difference between
-/// clocks.
+/// The lifetime of a token, in milliseconds. It covers one exchange and clock skew.
 const LIFE_MS: u64 = 15 * 60_000;
 
 /// The issuer of identity tokens of functions for external services.
@@ -25,7 +24,7 @@ pub struct TokenIssuer {
 }
 
 impl TokenIssuer {
-    /// Makes the issuer, or returns `None` without an issuer.
+    /// Creates the token issuer, or returns `None` if no issuer is configured.
     pub fn new(issuer: &str, secret: &str, (cluster_id, region): (&str, &str)) -> Option<Self> {
         (!issuer.is_empty()).then(|| Self {
             key: IdentityKey::new(secret, cluster_id),
@@ -35,7 +34,7 @@ impl TokenIssuer {
         })
     }
 
-    /// Makes a token for a function that runs with this role. Returns `None` if the role does not
+    /// Creates a token for a function that runs with this role. Returns `None` if the role does not
     /// exist or does not trust Lambda. Each token needs a new `id`.
     pub(crate) fn token(
         &self,
@@ -62,7 +61,7 @@ impl TokenIssuer {
 }
 
 impl Events {
-    /// Makes an identity token for a function that runs with this role. Returns `None` if this
+    /// Creates an identity token for a function that runs with this role. Returns `None` if this
     /// gateway has no issuer.
     pub fn identity(&self, function: &FunctionKey, role: &str) -> Option<String> {
         let owner = (&function.account, &function.function);

@@ -1,14 +1,14 @@
 //! The part of a gateway that finds, queues, runs and feeds functions. This crate knows neither
 //! HTTP requests nor AWS's API. Services say in Hearth's own terms what to run, and translate the
-//! answers into AWS's.
+//! results into AWS's.
 //!
 //! - [`Routing`] is a gateway's copy of its cluster's state: functions, workers, controllers and
 //!   identities. It follows a controller's catalog.
 //! - [`Functions`] has all that an invocation needs: [`Lookups::find`] returns the function,
 //!   [`Invoker::invoke`] runs it.
-//! - [`Controllers`] carries out control operations, [`Blobs`] keeps code packages.
-//! - [`Events`] runs functions without a client: for events of the log, messages of queues and records
-//!   of streams.
+//! - [`Controllers`] executes control operations, [`Blobs`] stores code packages.
+//! - [`Events`] runs functions without a client: for events of the log, messages of queues and
+//!   records of streams.
 //!
 //! Nothing here is durable, and any number of gateways serve one cluster side by side.
 

@@ -1,4 +1,4 @@
-//! The client of the message log, which the controllers keep (`controller/src/messages`).
+//! The client of the message log, which the controllers store (`controller/src/messages`).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,11 +23,11 @@ use crate::controllers::Controllers;
 
 /// The time limit for one attempt at one controller: longer than an election.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(3);
-/// The pause before all controllers are asked again.
+/// The pause before all controllers are tried again.
 const ROUND_PAUSE: Duration = Duration::from_millis(100);
 
 /// The message log of the controllers. `Unavailable` is returned only after the log's own deadline,
-/// except by `lease`. So a caller that waits for an unavailable log asks again without a pause.
+/// except by `lease`. So a caller that waits for an unavailable log retries without a pause.
 #[derive(Clone, Debug)]
 pub struct MessageLog {
     controllers: Arc<Controllers>,
@@ -65,8 +65,8 @@ impl MessageLog {
         self.ask(append).await
     }
 
-    /// Asks one controller after the other until one can answer. Each of these requests can be sent
-    /// several times without harm.
+    /// Tries each controller in turn until one can respond. All of these requests are safe to
+    /// repeat.
     async fn ask<T, F>(&self, call: impl Fn(MessageLogClient<Channel>) -> F) -> Result<T>
     where
         F: Future<Output = Result<Response<T>, Status>>,
@@ -215,9 +215,9 @@ fn late() -> Status {
     Status::deadline_exceeded("no answer in time")
 }
 
-/// Returns all that a stream brings within `limit`, even if the stream is not complete. The messages
-/// that arrived are leased to this gateway, and no other gateway gets them. Returns an error only
-/// if nothing arrived.
+/// Returns everything a stream yields within `limit`, even if the stream is not complete. The
+/// messages that arrived are leased to this gateway, and no other gateway gets them. Returns an
+/// error only if nothing arrived.
 async fn collect_within<T, S>(
     asking: impl Future<Output = Result<S, Status>>,
     limit: Duration,
@@ -256,7 +256,7 @@ fn millis(duration: Duration) -> u32 {
     u32::try_from(duration.as_millis()).unwrap_or(u32::MAX)
 }
 
-/// Whether another controller, or the same one later, may answer differently.
+/// Whether another controller, or the same one later, may respond differently.
 fn is_temporary(status: &Status) -> bool {
     !matches!(
         status.code(),

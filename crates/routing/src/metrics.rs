@@ -24,7 +24,7 @@ pub struct Metrics {
     pub(crate) waiting: Gauge,
     pub(crate) queues: Gauge,
     pub(crate) functions: Gauge,
-    /// The values for the metrics of CloudWatch. These have the names of functions.
+    /// The values for CloudWatch metrics, which do include function names.
     pub counters: Arc<Counters>,
 }
 
@@ -83,7 +83,7 @@ impl Metrics {
         self.counters.add(&keys, unix_ms, 1.0);
     }
 
-    /// Counts a throttled invocation. Throttles come in floods, so the entry keeps their keys.
+    /// Counts a throttled invocation. Throttles come in floods, so the entry caches their keys.
     pub(crate) fn throttled(&self, entry: &Entry, unix_ms: u64) {
         let make = || keys("Throttles", &entry.key.account, entry.key.function.as_str());
         let keys = entry.throttles.get_or_init(make);

@@ -1,12 +1,12 @@
-//! The error for a request that the controllers refused each time until the deadline.
+//! The error for a request that the controllers rejected each time until the deadline.
 
 use std::sync::{Mutex, PoisonError};
 
 use hearth_core::error::{Error, ErrorCode, UPGRADE_FIRST};
 
-/// The refusals of one operation that say that an upgrade must end first. The upgrade may end in a
-/// moment, for example when a cluster has just started. So this refusal is no answer before the
-/// deadline. The reasons of other refusals concern only the cluster itself.
+/// Tracks rejections of one operation that say an upgrade must finish first. The upgrade may finish
+/// shortly, for example when a cluster has just started, so this rejection is not returned before
+/// the deadline. Other rejection reasons are internal to the cluster.
 #[derive(Debug, Default)]
 pub(crate) struct Refusals(Mutex<Option<String>>);
 
@@ -18,7 +18,7 @@ impl Refusals {
         }
     }
 
-    /// Returns the answer at the deadline.
+    /// Returns the error to report at the deadline.
     pub(crate) fn answer(self) -> Error {
         let reason = self.0.into_inner().unwrap_or_else(PoisonError::into_inner);
         let text = reason.as_deref();

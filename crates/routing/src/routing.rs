@@ -22,7 +22,7 @@ use crate::metrics::Metrics;
 /// The interval between removals of the queues of versions that are not invoked any more.
 const SWEEP_EVERY: Duration = Duration::from_secs(10);
 
-/// The parts and options of a [`Routing`].
+/// The dependencies and options of a [`Routing`].
 #[derive(Debug)]
 pub struct Setup<'a> {
     /// This gateway's number.
@@ -67,7 +67,7 @@ pub struct Routing {
 }
 
 impl Routing {
-    /// Makes the parts. Fails if an address of a controller is invalid.
+    /// Creates the components. Fails if a controller address is invalid.
     pub fn new(setup: Setup<'_>) -> Result<Self, Status> {
         let seams = setup.seams;
         let controllers = Controllers::new(
@@ -113,7 +113,7 @@ impl Routing {
         let Functions {
             catalog, invoker, ..
         } = &self.functions;
-        // No stream to a worker is open yet, because the catalog names the workers.
+        // No stream to a worker is open yet, because the catalog lists the workers.
         let _ = invoker.client_address.set(addr.clone());
         let watching = catalog::watch(
             Watching {

@@ -15,7 +15,7 @@ const SHARDS: usize = 64;
 
 struct Shard<K, V> {
     map: ArcSwap<HashMap<K, V>>,
-    /// The lock for the time in which a copy is made and put in place.
+    /// Held while a copy is built and swapped in.
     writing: Mutex<()>,
 }
 
@@ -56,7 +56,7 @@ impl<K: Clone + Eq + Hash, V: Clone> Sharded<K, V> {
         self.shards[self.index(key)].map.load().get(key).cloned()
     }
 
-    /// Calls `change` on a copy of the shard of `key`, and puts the copy in place.
+    /// Calls `change` on a copy of the shard of `key`, and swaps the copy in.
     pub(crate) fn update<R>(&self, key: &K, change: impl FnOnce(&mut HashMap<K, V>) -> R) -> R {
         let shard = &self.shards[self.index(key)];
         let _writing = shard.writing.lock().unwrap_or_else(PoisonError::into_inner);
@@ -66,7 +66,7 @@ impl<K: Clone + Eq + Hash, V: Clone> Sharded<K, V> {
         result
     }
 
-    /// Returns the value of a key. If there is none, `make` makes it.
+    /// Returns the value of a key. If there is none, `make` creates it.
     pub(crate) fn get_or_insert_with(&self, key: &K, make: impl FnOnce() -> V) -> V {
         if let Some(value) = self.get(key) {
             return value;

@@ -10,7 +10,7 @@ use hearth_kit::Context;
 
 use crate::sources::Brokers;
 
-/// Events of a pipe that are passed on together.
+/// Events of a pipe that are forwarded together.
 #[derive(Debug)]
 pub struct PipeBatch<'a> {
     /// The account of the pipe.
@@ -23,10 +23,10 @@ pub struct PipeBatch<'a> {
     pub event: Bytes,
 }
 
-/// The end of a batch.
+/// The outcome of a batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Passed {
-    /// The target has the events, except for those in the `batchItemFailures` of this answer.
+    /// The target has the events, except for those in the `batchItemFailures` of this response.
     Done(Bytes),
     /// The enrichment or the target failed.
     Failed,
@@ -37,13 +37,14 @@ pub enum Passed {
 /// The services of the gateway for readers of event sources.
 #[async_trait]
 pub trait SourceSupport: Debug + Send + Sync {
-    /// Passes a batch on to the target of its pipe.
+    /// Forwards a batch to the target of its pipe.
     async fn pass(&self, batch: PipeBatch<'_>) -> Passed;
 
     /// Returns the message brokers that the gateway may reach.
     fn brokers(&self) -> &Brokers;
 
-    /// Checks that no `host:port` name leads to a port of the cluster or to a link-local address.
+    /// Checks that no `host:port` name resolves to a port of the cluster or to a link-local
+    /// address.
     ///
     /// # Errors
     /// The reason, for the account.

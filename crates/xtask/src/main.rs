@@ -16,7 +16,7 @@ struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Write the models of all services anew from the installed botocore, and print what changed.
+    /// Regenerate the models of all services from the installed botocore, and print what changed.
     ///
     /// To move to a newer botocore, change its version in tests/requirements.txt, run scripts/setup
     /// and then this command.

@@ -1,6 +1,5 @@
-//! Presigned addresses of objects with signatures of version 2. boto3 makes them unless its
-//! settings ask for version 4. Source:
-//! <https://docs.aws.amazon.com/AmazonS3/latest/API/RESTAuthentication.html>
+//! Presigned object URLs with version 2 signatures. boto3 creates them unless its settings ask for
+//! version 4. Source: <https://docs.aws.amazon.com/AmazonS3/latest/API/RESTAuthentication.html>
 
 use std::collections::BTreeMap;
 
@@ -58,7 +57,7 @@ const SIGNED: [&str; 34] = [
     "website",
 ];
 
-/// Returns the parameters of a presigned address.
+/// Returns the parameters of a presigned URL.
 fn parameters(uri: &Uri) -> Option<BTreeMap<String, String>> {
     let query = uri.query().filter(|query| query.contains(KEY))?;
     let decoded = |text: &str| percent_decode_str(text).decode_utf8_lossy().into_owned();
@@ -73,7 +72,7 @@ fn parameters(uri: &Uri) -> Option<BTreeMap<String, String>> {
     is_signed.then_some(all)
 }
 
-/// Adds the scope that addresses of version 4 have, so that the request finds its service.
+/// Adds the scope that version 4 URLs have, so that the request is routed to its service.
 pub(crate) fn name_service(parts: &mut Parts) {
     let Some(all) = parameters(&parts.uri) else {
         return;
@@ -88,7 +87,7 @@ pub(crate) fn name_service(parts: &mut Parts) {
     }
 }
 
-/// Returns the text that is signed. `path` has the bucket in front.
+/// Returns the string to sign. `path` starts with the bucket.
 fn text(parts: &Parts, path: &str, all: &BTreeMap<String, String>) -> String {
     let header = |name: &str| {
         let own = parts
@@ -141,8 +140,8 @@ fn text(parts: &Parts, path: &str, all: &BTreeMap<String, String>) -> String {
 }
 
 impl Authenticator {
-    /// Checks a presigned address of version 2. `None`: the address is none. `path` is the path at
-    /// S3, with the bucket in front.
+    /// Verifies a version 2 presigned URL. `None`: it is not such a URL. `path` is the path at S3,
+    /// with the bucket in front.
     pub(crate) fn presigned(
         &self,
         parts: &Parts,
@@ -198,7 +197,7 @@ mod tests {
         request.unwrap().into_parts().0
     }
 
-    /// The addresses are botocore's, with the secret `hush`.
+    /// The URLs are botocore's, with the secret `hush`.
     #[test]
     fn addresses_of_boto3_are_accepted_until_they_expire() {
         let auth = authenticator(Auth::Sigv4);

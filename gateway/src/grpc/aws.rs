@@ -1,5 +1,4 @@
-//! The conversion of a gRPC method to an operation of Lambda. So both pass the same checks and
-//! handlers.
+//! Converts gRPC methods to Lambda operations, so both go through the same checks and handlers.
 
 use std::sync::Arc;
 
@@ -18,7 +17,7 @@ use crate::app::App;
 use crate::platform;
 use hearth_kit::Caller;
 
-/// Runs one operation of Lambda and returns its output.
+/// Runs one Lambda operation and returns its output.
 pub(super) async fn call(
     app: &Arc<App>,
     caller: Caller,

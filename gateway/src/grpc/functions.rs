@@ -48,7 +48,7 @@ impl Functions {
     }
 }
 
-/// The members that were sent. Empty texts and zeros mean absent members.
+/// The members that were sent. Empty strings and zeros mean absent members.
 #[derive(Default)]
 struct Members(Map<String, Value>);
 
@@ -83,7 +83,7 @@ impl Members {
         };
         self.put("ImageConfig", config.map(document));
     }
-    /// Adds an archive, an image, or both. Both together are refused later, as over REST.
+    /// Adds an archive, an image, or both. Both together are rejected later, as over REST.
     fn code(&mut self, zip_file: Bytes, image_uri: String) {
         if image_uri.is_empty() || !zip_file.is_empty() {
             self.put("ZipFile", Some(STANDARD.encode(&zip_file).into()));

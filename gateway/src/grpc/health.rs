@@ -1,5 +1,5 @@
-//! The state in gRPC's health service. The services are healthy unless the gateway drains. So
-//! clients and load balancers that check it change to another gateway, as with `/readyz`.
+//! The state in gRPC's health service. The services are healthy unless the gateway is draining. So
+//! clients and load balancers that check it switch to another gateway, as with `/readyz`.
 
 use hearth_proto::v1 as pb;
 use hearth_routing::Drain;
@@ -33,7 +33,7 @@ pub(super) async fn say(health: &HealthReporter, drains: bool) {
     }
 }
 
-/// Updates the state when the gateway begins or stops to drain, until `token` is cancelled.
+/// Updates the state when the gateway starts or stops draining, until `token` is cancelled.
 pub(super) async fn follow(health: HealthReporter, drain: Drain, token: CancellationToken) {
     for drains in [true, false].into_iter().cycle() {
         tokio::select! {

@@ -139,7 +139,7 @@ impl Service for Invocation {
     }
 }
 
-/// Cuts the payload into pieces, which share its memory.
+/// Splits the payload into chunks, which share its memory.
 fn cut(mut payload: Bytes) -> Vec<Part> {
     let mut parts = Vec::with_capacity(payload.len() / FRAME_BYTES + 2);
     while !payload.is_empty() {

@@ -98,7 +98,7 @@ fn caller<T>(request: &Request<T>) -> Result<Caller, Status> {
         .ok_or_else(|| Status::unauthenticated("no credentials"))
 }
 
-/// Begins the metrics of a method's call, and its line in the audit log.
+/// Starts recording a method call's metrics and audit log line.
 fn counted<'a>(
     app: &'a App,
     caller: &Caller,
@@ -112,7 +112,7 @@ fn counted<'a>(
     Counted::begin(app, line)
 }
 
-/// Takes a place among the requests in flight.
+/// Reserves a slot among the requests in flight.
 fn place(app: &App) -> Result<Share, Status> {
     app.admission.requests.take(1).ok_or_else(|| {
         app.admission.metrics.shed.inc();

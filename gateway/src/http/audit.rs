@@ -8,7 +8,8 @@ use tracing::info;
 use super::url;
 use hearth_kit::Caller;
 
-/// The status of a request that the client left before the answer. Proxies write the same number.
+/// The status of a request whose client disconnected before the response. Proxies write the same
+/// number.
 const CLIENT_CLOSED_REQUEST: u16 = 499;
 
 /// The facts about a request, collected while it is served.
@@ -41,7 +42,7 @@ pub(super) fn is_unaudited(operation: &str) -> bool {
 }
 
 /// Operations without a line in the log, because they are the gateway's main work. The first two
-/// are the requests at REST APIs and HTTP APIs, which have access logs.
+/// are the requests to REST APIs and HTTP APIs, which have access logs.
 const INVOCATIONS: [&str; 6] = [
     "ExecuteApi",
     "HttpApi",
@@ -51,12 +52,13 @@ const INVOCATIONS: [&str; 6] = [
     url::OPERATION,
 ];
 
-/// The line of a request. It is written on drop, so a request that its client left has a line too.
+/// A request's audit log line. It is written on drop, so a request whose client disconnected has a
+/// line too.
 #[derive(Debug)]
 pub(crate) struct Line {
     pub(crate) seen: Seen,
     pub(crate) request_id: String,
-    /// The HTTP status of the answer, once there is one.
+    /// The HTTP status of the response, once there is one.
     pub(crate) status: u16,
     source: Option<IpAddr>,
 }

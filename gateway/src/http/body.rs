@@ -1,6 +1,6 @@
-//! The reading of a request's body, with limits on its size, its silence and the memory that all
-//! bodies share. This module also has the answers to bodies that break a limit. The limits by
-//! operation are in `service`.
+//! Reads request bodies, with limits on size, idle time and the memory that all bodies share. This
+//! module also builds the responses for bodies that exceed a limit. Per-operation limits are in
+//! `service`.
 
 use hearth_lambda::codes;
 use std::io::Read as _;
@@ -19,15 +19,15 @@ use http::request::Parts;
 use http_body_util::BodyExt;
 use hyper::body::{Body, Incoming};
 
-/// The number of bytes that are read and discarded from the body of a refused request. A client
-/// that sends everything before it reads then gets the answer, and not a reset connection.
+/// The number of bytes that are read and discarded from the body of a rejected request. A client
+/// that sends everything before it reads then gets the response, and not a reset connection.
 const DRAIN_MAX_BYTES: u64 = 80 << 20;
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
-/// A client that is silent for this long waits for the answer, or has left.
+/// A client that is silent for this long is waiting for the response, or has disconnected.
 const DRAIN_IDLE: Duration = Duration::from_millis(200);
 
-/// The most bytes by which a compressed body may grow. PutMetricData is the operation that SDKs
-/// compress, and its largest input has about 3 MB.
+/// The maximum number of bytes that decompression may add to a body. PutMetricData is the operation
+/// that SDKs compress, and its largest input has about 3 MB.
 const INFLATION_MAX_BYTES: usize = 3 << 20;
 
 /// The limits of one body.
@@ -38,7 +38,7 @@ pub(super) struct Limits {
     pub(super) total: Duration,
 }
 
-/// Bytes, with the memory they take.
+/// Bytes together with their memory reservation.
 struct Counted {
     bytes: Bytes,
     _memory: Share,
@@ -51,7 +51,7 @@ impl AsRef<[u8]> for Counted {
 }
 
 /// Returns bytes that release their memory when the last copy is dropped. An event exists until its
-/// invocation ends, which may be after the answer has begun.
+/// invocation completes, which may be after the response has started.
 pub(super) fn counted(memory: Share, bytes: Bytes) -> Bytes {
     if bytes.is_empty() {
         return bytes;
@@ -70,14 +70,14 @@ pub(super) enum BodyError {
     DeclaredTooLarge,
     /// The client was silent or slow for too long.
     Slow,
-    /// The connection ended, or the framing was broken.
+    /// The connection closed, or the framing was broken.
     Truncated,
-    /// Other bodies take all the memory.
+    /// Other bodies use all the memory.
     NoMemory,
 }
 
 impl BodyError {
-    /// Returns the answer. `too_large` is the text for a body over its limit.
+    /// Returns the error. `too_large` is the message for a body over its limit.
     pub(super) fn answer(self, too_large: String) -> ApiError {
         match self {
             Self::TooLarge | Self::DeclaredTooLarge => {
@@ -98,8 +98,8 @@ impl BodyError {
         }
     }
 
-    /// Whether more of the body may still arrive. A client that asks before it sends its body gets
-    /// the signal to go on when the body is first polled.
+    /// Whether more of the body may still arrive. A client that sent `Expect` gets its 100 Continue
+    /// when the body is first polled.
     pub(super) fn has_rest(self, asks_first: bool) -> bool {
         match self {
             Self::DeclaredTooLarge => !asks_first,
@@ -212,7 +212,7 @@ pub(super) fn reserve_parsed(
     }
 }
 
-/// Reads the rest without keeping it, within limits. Returns whether the whole body was read.
+/// Reads and discards the rest, within limits. Returns whether the whole body was read.
 pub(super) async fn drain(body: &mut Incoming) -> bool {
     let draining = async {
         let mut left = DRAIN_MAX_BYTES;
@@ -243,7 +243,7 @@ mod tests {
         let has_rest =
             |error: BodyError| [false, true].map(|asks_first| error.has_rest(asks_first));
         assert_eq!(has_rest(BodyError::DeclaredTooLarge), [true, false]);
-        // The client already has the signal to go on, and sends.
+        // The client has already received 100 Continue and is sending.
         assert_eq!(has_rest(BodyError::TooLarge), [true, true]);
         assert_eq!(has_rest(BodyError::Truncated), [false, false]);
         let answer = BodyError::DeclaredTooLarge.answer(String::new());

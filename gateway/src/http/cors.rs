@@ -1,7 +1,7 @@
 //! The CORS headers of the Lambda API, with which web pages can call it through AWS's SDK. They
-//! give no rights. Every call is signed, and browsers send no credentials of their own to a `*`.
-//! Where signatures are not checked, `crate::auth` checks the page's origin. URLs of functions have
-//! their own rules (`crate::url::cors`).
+//! grant no permissions. Every call is signed, and browsers send no credentials of their own to a
+//! `*`. Where signatures are not checked, `crate::auth` checks the page's origin. Function URLs
+//! have their own rules (`crate::url::cors`).
 
 use bytes::Bytes;
 use hearth_aws_protocol::router;
@@ -17,12 +17,12 @@ use http::{HeaderMap, Method, Response};
 const ANY: HeaderValue = HeaderValue::from_static("*");
 /// One day, in seconds. Browsers shorten it to their own maximum.
 const MAX_AGE: HeaderValue = HeaderValue::from_static("86400");
-/// The headers that the SDK reads from an answer. It corrects its signing clock by the date.
+/// The headers that the SDK reads from a response. It corrects its signing clock by the date.
 const EXPOSED: HeaderValue = HeaderValue::from_static(
     "Date,x-amzn-RequestId,x-amzn-ErrorType,X-Amz-Function-Error,X-Amz-Executed-Version,X-Amz-Log-Result",
 );
 
-/// Returns the answer to a preflight for a call of the API. Preflights are not signed.
+/// Returns the response to a preflight for a call of the API. Preflights are not signed.
 pub(super) fn preflight(request: &Parts) -> Option<Response<Bytes>> {
     if request.method != Method::OPTIONS || !request.headers.contains_key(ORIGIN) {
         return None;
@@ -42,7 +42,7 @@ pub(super) fn preflight(request: &Parts) -> Option<Response<Bytes>> {
     Some(response)
 }
 
-/// Adds the headers that let a page read the answer to its call.
+/// Adds the headers that let a page read the response to its call.
 pub(super) fn show(headers: &mut HeaderMap) {
     headers.insert(ACCESS_CONTROL_ALLOW_ORIGIN, ANY);
     headers.insert(ACCESS_CONTROL_EXPOSE_HEADERS, EXPOSED);

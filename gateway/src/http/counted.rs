@@ -1,6 +1,6 @@
-//! A request until it is answered or its client has left. Then it is counted and written to the
-//! audit log (`audit`). `exchanges` counts the requests in flight, because an answer may take long
-//! to write.
+//! Tracks a request until it gets a response or its client disconnects. It is then counted and
+//! written to the audit log (`audit`). `exchanges` counts the requests in flight, because a
+//! response may take long to write.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use super::audit::Line;
 use super::metrics::RequestLabels;
 use crate::app::App;
 
-/// A request that is counted at its end.
+/// A request that is recorded when it completes.
 #[derive(Debug)]
 pub(crate) struct Counted<'a> {
     pub(crate) line: Line,

@@ -1,5 +1,5 @@
-//! The public documents for checks of the functions' identity tokens: the issuer and its keys
-//! (OpenID Connect Discovery 1.0). Every client may read them. They are made once, at the start.
+//! The public documents for verifying the functions' identity tokens: the issuer and its keys
+//! (OpenID Connect Discovery 1.0). Every client may read them. They are built once, at startup.
 
 use bytes::Bytes;
 use hearth_node::credentials::{IDENTITY_ALGORITHM, IdentityKey};
@@ -8,7 +8,7 @@ use http::request::Parts;
 use http::{Method, Response};
 use serde_json::json;
 
-/// The path of the configuration. "Using the well-known location": below the issuer's address.
+/// The path of the configuration. "Using the well-known location": under the issuer's URL.
 const CONFIGURATION: &str = "/.well-known/openid-configuration";
 /// The path of the keys, the same as at AWS's own issuers.
 const KEYS: &str = "/.well-known/jwks.json";
@@ -27,8 +27,8 @@ struct Documents {
 }
 
 impl Discovery {
-    /// Makes the documents. `secrets` are the controllers' signing secrets: the present, the former
-    /// and the next ones.
+    /// Builds the documents. `secrets` are the controllers' signing secrets: the current, the
+    /// previous and the next ones.
     pub(crate) fn new(issuer: &str, secrets: &[String], cluster_id: &str) -> Self {
         if issuer.is_empty() {
             return Self::default();
@@ -51,7 +51,7 @@ impl Discovery {
         }))
     }
 
-    /// Returns the answer if the request is for one of the two documents.
+    /// Returns the response if the request is for one of the two documents.
     pub(crate) fn answer(&self, request: &Parts) -> Option<Response<Bytes>> {
         let documents = self.0.as_ref()?;
         if !matches!(request.method, Method::GET | Method::HEAD) {

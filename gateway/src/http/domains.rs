@@ -1,8 +1,8 @@
 //! The requests that a tenant's custom domain receives.
 //!
 //! Creating a domain needs no proof of ownership, and the gateway may not know every name by which
-//! clients reach the cluster. So a request that has the form of one to the cluster never goes to a
-//! custom domain, whatever its host is.
+//! clients reach the cluster. So a request that looks like a cluster request never goes to a custom
+//! domain, whatever its host is.
 
 use std::sync::Arc;
 
@@ -36,11 +36,11 @@ const AWS_DOMAINS: [&str; 4] = [
     ".on.aws",
 ];
 
-/// The mark of a request that was routed by a custom domain.
+/// Marks a request that was routed by a custom domain.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct AtCustomDomain;
 
-/// Finds the service and the account that serve a request at a front.
+/// Finds the service and the account that serve a request at a service frontend.
 pub(super) fn route<'a>(app: &'a App, parts: &mut Parts) -> Option<(&'a Arc<Service>, AccountId)> {
     let services = &app.services;
     let mut hosts = hosts(parts);
@@ -49,7 +49,7 @@ pub(super) fn route<'a>(app: &'a App, parts: &mut Parts) -> Option<(&'a Arc<Serv
     let Some((service, host)) = found else {
         return services.at_front(parts);
     };
-    // Fronts that recognize a request by its path or its headers come first.
+    // Frontends that recognize a request by its path or its headers come first.
     if let Some(found) = services.at_front(&without_host(parts)) {
         return Some(found);
     }
@@ -117,7 +117,7 @@ fn is_cluster_host(host: &str, names: &[String]) -> bool {
         || names.iter().any(|name| host_name(name) == host)
 }
 
-/// Whether the head of a request shows that it is for an API of AWS or for the cluster itself.
+/// Whether the head of a request shows that it is for an AWS API or for the cluster itself.
 fn is_cluster_request(parts: &Parts) -> bool {
     let (path, query) = (parts.uri.path(), parts.uri.query().unwrap_or_default());
     let authorization = parts.headers.get(AUTHORIZATION);

@@ -1,6 +1,6 @@
-//! The requests of a connection, each until the client has received the answer, and the memory they
-//! take. This module decides when a connection must end: the client reads nothing of an answer, or
-//! sends no request for long.
+//! Tracks a connection's requests and their memory, each until the client has received the
+//! response. This module decides when to close a connection: the client stops reading a response,
+//! or sends no request for a long time.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -15,14 +15,14 @@ use prometheus_client::metrics::gauge::Gauge;
 /// The number of checks within the shortest limit.
 const LOOKS: u32 = 4;
 const SHORTEST_PAUSE: Duration = Duration::from_millis(10);
-/// The time that the running requests of a dismissed connection have to end. It is the longest
-/// timeout of a function, plus the waits before and after the run.
+/// The time that running requests get to finish on a connection that is closing gracefully. It is
+/// the longest function timeout, plus the waits before and after the run.
 const LAST_ANSWERS: Duration = Duration::from_secs(TIMEOUT_MAX_S as u64 + 60);
 
 /// The time limits of a connection.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Limits {
-    /// The limit for a client that reads nothing of an answer.
+    /// The limit for a client that stops reading a response.
     pub(super) stall: Duration,
     /// The limit before the first request.
     pub(super) first: Duration,
@@ -30,25 +30,26 @@ pub(super) struct Limits {
     pub(super) idle: Duration,
 }
 
-/// The reason why a connection must end.
+/// The reason why a connection must be closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Overdue {
-    /// The client reads nothing of any answer.
+    /// The client is not reading any response.
     Stalled,
-    /// The client reads nothing of one answer, but there are other answers.
+    /// The client is not reading one response, but there are other responses.
     PartlyStalled,
     Idle,
 }
 
 impl Overdue {
-    /// Whether the connection is cut off. Otherwise it is dismissed: running requests end, and new
-    /// requests use another connection. `dismissed` is the time since the dismissal.
+    /// Whether to abort the connection. Otherwise it is closed gracefully: running requests finish,
+    /// and new requests use another connection. `dismissed` is the time since the graceful close
+    /// started.
     pub(super) fn is_cut(self, is_http2: bool, dismissed: Option<Duration>) -> bool {
         match self {
             Self::Stalled => true,
-            // With HTTP/1.1 all other answers wait behind the blocked one.
+            // With HTTP/1.1 all other responses wait behind the blocked one.
             Self::PartlyStalled => !is_http2 || dismissed.is_some_and(|past| past >= LAST_ANSWERS),
-            // A request that is already on its way is still answered.
+            // A request that is already in transit is still served.
             Self::Idle => dismissed.is_some(),
         }
     }
@@ -61,7 +62,7 @@ struct Table {
     open: HashMap<u64, Option<MonotonicMs>>,
     /// The number of the next request.
     next: u64,
-    /// The time at which the last request ended.
+    /// The time at which the last request completed.
     idle_since: MonotonicMs,
 }
 
@@ -109,14 +110,14 @@ impl Table {
 pub(super) struct Exchanges {
     clock: SharedClock,
     table: Arc<Mutex<Table>>,
-    /// The connection's part of the memory.
+    /// The connection's share of the memory.
     memory: Arc<Budget>,
-    /// The connection's part of the memory for unauthenticated clients.
+    /// The connection's share of the memory for unauthenticated clients.
     unauthenticated: Arc<Budget>,
 }
 
 impl Exchanges {
-    /// Makes the exchanges of a connection. All connections share `memory`. They share
+    /// Creates the tracker for a connection. All connections share `memory`. They share
     /// `unauthenticated` for unsigned requests.
     pub(super) fn new(
         clock: SharedClock,
@@ -141,7 +142,7 @@ impl Exchanges {
         self.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Begins an exchange for a new request.
+    /// Starts an exchange for a new request.
     pub(super) fn begin(&self) -> Exchange {
         let id = self.table().begin();
         Exchange {
@@ -151,7 +152,7 @@ impl Exchanges {
         }
     }
 
-    /// Returns when the connection must end.
+    /// Returns when the connection must be closed.
     pub(super) async fn overdue(&self, limits: Limits) -> Overdue {
         let shortest = limits.stall.min(limits.first).min(limits.idle);
         let pause = (shortest / LOOKS).max(SHORTEST_PAUSE);
@@ -166,7 +167,7 @@ impl Exchanges {
     }
 }
 
-/// A request and its answer. The exchange ends when this is dropped.
+/// A request and its response. The exchange ends when this is dropped.
 #[derive(Debug)]
 pub(super) struct Exchange {
     id: u64,
@@ -176,29 +177,29 @@ pub(super) struct Exchange {
 }
 
 impl Exchange {
-    /// Returns the memory that the connection may take.
+    /// Returns the memory that the connection may use.
     pub(super) fn memory(&self) -> &Arc<Budget> {
         &self.of.memory
     }
 
-    /// Returns the memory that the connection may take for unsigned requests.
+    /// Returns the memory that the connection may use for unsigned requests.
     pub(super) fn unauthenticated(&self) -> &Arc<Budget> {
         &self.of.unauthenticated
     }
 
-    /// Counts the request as in flight until the client has its answer. Call it only once.
+    /// Counts the request as in flight until the client has its response. Call it only once.
     pub(super) fn count(&mut self, in_flight: &Gauge) {
         in_flight.inc();
         self.counted = Some(in_flight.clone());
     }
 
-    /// Notes that from now on the client has data to read.
+    /// Records that from now on the client has data to read.
     pub(super) fn offer(&self) {
         let now = self.of.now();
         self.of.table().open.insert(self.id, Some(now));
     }
 
-    /// Notes that the client has read everything so far, and that more follows.
+    /// Records that the client has read everything so far, and that more follows.
     pub(super) fn work(&self) {
         self.of.table().open.insert(self.id, None);
     }

@@ -1,5 +1,5 @@
-//! Requests at addresses that a service serves itself, such as those of APIs. The service checks the
-//! caller. The gateway reads the body within its limits and counts the request.
+//! Requests to endpoints that a service serves itself, such as those of APIs. The service checks
+//! the caller. The gateway reads the body within its limits and counts the request.
 
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
@@ -23,8 +23,8 @@ use super::{domains, invoke, origin, sockets, trace, url};
 use crate::app::App;
 use crate::platform;
 
-/// Returns the service with the address of a request, and the address's owner. A request that is signed
-/// for another service is never one for an API, whatever domains accounts have.
+/// Finds the service and account that own the request's endpoint. A request signed for another
+/// service is never treated as an API request, whatever domains accounts have.
 pub(super) fn of<'a>(app: &'a App, parts: &mut Parts) -> Option<(&'a Arc<Service>, AccountId)> {
     if is_invocation(parts) {
         return None;
@@ -36,12 +36,12 @@ pub(super) fn of<'a>(app: &'a App, parts: &mut Parts) -> Option<(&'a Arc<Service
         .then_some(found)
 }
 
-/// Whether a request is a signed one for Lambda, as most are. This is known without a look at the
+/// Whether a request is a signed one for Lambda, as most are. This is known without checking the
 /// domains of all accounts.
 fn is_invocation(parts: &Parts) -> bool {
     let signed = parts.headers.get(AUTHORIZATION);
     let signed = signed.and_then(|value| value.to_str().ok());
-    // The paths of Lambda's API begin with a date.
+    // The paths of Lambda's API start with a date.
     parts.uri.path().starts_with("/20")
         && signed.is_some_and(|value| value.contains("/lambda/aws4_request"))
 }
@@ -53,13 +53,13 @@ pub(super) fn stays_open(parts: &Parts) -> bool {
     parts.version == Version::HTTP_11 && asked.is_none_or(|value| value == "keep-alive")
 }
 
-/// Says in an answer that the connection stays open.
+/// Marks a response as keep-alive.
 pub(super) fn say_open(headers: &mut HeaderMap) {
     let stay = HeaderValue::from_static("keep-alive");
     headers.entry(CONNECTION).or_insert(stay);
 }
 
-/// Has a function write the body of an answer, if the service wants it.
+/// Streams the response body from a function, if the service asks for that.
 async fn streamed(app: &Arc<App>, cx: &Context, response: Response<Bytes>) -> Handled {
     let (mut parts, body) = response.into_parts();
     let Some(streamed) = parts.extensions.remove::<Streamed>() else {
@@ -86,7 +86,7 @@ fn answered(response: Response<ResponseBody>) -> Handled {
     }
 }
 
-/// Answers one request.
+/// Handles one request.
 pub(super) async fn handle(
     app: &Arc<App>,
     ((service, owner), client): ((&Arc<Service>, AccountId), Client<'_>),

@@ -1,5 +1,5 @@
-//! gRPC calls on their way to their services (`crate::grpc`). A service reads a call's message
-//! before anything else. So the limits of time and memory are here, for all services.
+//! Dispatches gRPC calls to their services (`crate::grpc`). A service reads a call's message before
+//! anything else. So the time and memory limits are here, for all services.
 
 use std::convert::Infallible;
 use std::net::IpAddr;
@@ -25,7 +25,7 @@ use crate::app::App;
 use crate::grpc::Peer;
 use crate::options::Options;
 
-/// Answers one call.
+/// Handles one call.
 pub(super) async fn serve(
     app: &App,
     mut routes: Routes,
@@ -34,7 +34,7 @@ pub(super) async fn serve(
 ) -> Result<Response<Sending>, Infallible> {
     let memory = if is_open(request.uri()) {
         // These calls are not counted as in flight. A client that watches the health never ends its
-        // call, so a gateway that drains would never finish.
+        // call, so a draining gateway would never finish.
         exchange.unauthenticated()
     } else {
         exchange.count(&app.admission.metrics.in_flight);
@@ -51,7 +51,8 @@ pub(super) async fn serve(
     request.extensions_mut().insert(Peer(peer));
     let request = request.map(|body| Limited::new(body, &app.options, Arc::clone(&taken)));
     let response = routes.call(request).await?.map(Either::Right);
-    // The parsed message exists until the call is answered, and its memory is counted until then.
+    // The parsed message exists until the call has its response, and its memory is counted until
+    // then.
     drop(taken);
     Ok(sending(&memory, response, exchange, Some(room)))
 }
@@ -61,13 +62,13 @@ fn is_open(uri: &Uri) -> bool {
     uri.path().starts_with("/grpc.")
 }
 
-/// A request's body within the limits of all bodies.
+/// A request body, subject to the limits that apply to all bodies.
 struct Limited {
     body: Incoming,
     idle: Duration,
     /// The timer that runs while the client is silent.
     silence: Option<Pin<Box<Sleep>>>,
-    /// The timer that runs from the call's begin.
+    /// The timer that runs from the start of the call.
     end: Pin<Box<Sleep>>,
     memory: Arc<Share>,
 }

@@ -1,7 +1,7 @@
-//! The header timeout, which cuts off a client that sends the head of a request too slowly (slow
+//! The header timeout, which disconnects a client that sends the head of a request too slowly (slow
 //! loris). A connection without a request stays open until the longer limit of `exchanges`. Bodies
-//! have limits of their own (`body`). The bytes of each head are kept here too, because the events of
-//! APIs have the names of headers as the client wrote them.
+//! have limits of their own (`body`). The bytes of each head are kept here too, because API events
+//! contain header names as the client wrote them.
 
 use std::io;
 use std::pin::Pin;
@@ -14,9 +14,9 @@ use hearth_kit::SentHead;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Sleep;
 
-/// The most bytes of a head that are kept. API Gateway allows 10,240 bytes of headers.
+/// The maximum number of bytes of a head that are kept. API Gateway allows 10,240 bytes of headers.
 const KEPT_MAX: usize = 10_240;
-/// The beginning of Lambda's Invoke. Its head is not kept, so that invocations pay no copy.
+/// The prefix of a Lambda Invoke request. Its head is not kept, so that invocations pay no copy.
 const INVOCATION: &[u8] = b"POST /2015-03-31/";
 
 /// The progress of the requests on one connection.
@@ -25,14 +25,14 @@ pub(super) struct InRequest(Arc<Progress>);
 
 #[derive(Default)]
 struct Progress {
-    /// The number of heads read plus answers given. It is odd while a request is served, and the
+    /// The number of heads read plus responses sent. It is odd while a request is served, and the
     /// request's head is complete then.
     count: AtomicU64,
-    /// The bytes that were read since the last answer.
+    /// The bytes that were read since the last response.
     head: Mutex<Vec<u8>>,
 }
 
-/// Leaves out the head, which may have credentials.
+/// Omits the head, which may have credentials.
 impl std::fmt::Debug for InRequest {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_tuple("InRequest").field(&self.0.count).finish()
@@ -40,15 +40,15 @@ impl std::fmt::Debug for InRequest {
 }
 
 impl InRequest {
-    /// Notes that a head was read, and returns its bytes. A request that was sent before the last
-    /// answer has none.
+    /// Records that a head was read, and returns its bytes. A request that was sent before the last
+    /// response has none.
     pub(super) fn begin(&self) -> Option<SentHead> {
         self.0.count.fetch_add(1, Relaxed);
         let head = std::mem::take(&mut *self.head());
         (!head.is_empty()).then(|| SentHead(head.into()))
     }
 
-    /// Notes that the answer was given. The next bytes belong to the next head.
+    /// Records that the response was sent. The next bytes belong to the next head.
     pub(super) fn end(&self) {
         self.0.count.fetch_add(1, Relaxed);
     }
@@ -77,8 +77,8 @@ enum Protocol {
         matched: usize,
     },
     Http1,
-    /// HTTP/2, with new heads at any time. `exchanges` ends a connection without a request for too
-    /// long, also before the first one.
+    /// HTTP/2, with new heads at any time. `exchanges` closes a connection without a request for
+    /// too long, also before the first one.
     Http2,
 }
 
@@ -91,7 +91,7 @@ pub(super) struct HeaderTimeout<S> {
     protocol: Protocol,
     /// The count at the last poll.
     seen: u64,
-    /// Whether a head is incomplete. It has begun, or it is the connection's first head.
+    /// Whether a head is incomplete. It has started, or it is the connection's first head.
     is_in_head: bool,
     /// The timer that runs during the wait for the rest of a head. Most heads arrive in one piece
     /// and need no timer.
@@ -214,7 +214,7 @@ mod tests {
             assert_eq!(server.read(&mut buffer).await.unwrap(), head.len());
             let late = server.read(&mut buffer).await.unwrap_err();
             assert_eq!(late.kind(), io::ErrorKind::TimedOut);
-            // From here the head counts as complete. No bytes are expected until the answer, nor
+            // From here the head counts as complete. No bytes are expected until the response, nor
             // soon after it.
             in_request.begin();
             assert!(server.read(&mut buffer).now_or_never().is_none());

@@ -1,5 +1,5 @@
 //! The operations Invoke and InvokeWithResponseStream. Most requests are of this kind, so they have
-//! a shorter way than the operations of the table.
+//! a faster path than the operations in the table.
 
 use std::sync::Arc;
 
@@ -31,7 +31,7 @@ pub(super) const EXECUTED_VERSION: HeaderName = HeaderName::from_static("x-amz-e
 const FUNCTION_ERROR: HeaderName = HeaderName::from_static("x-amz-function-error");
 const LOG_RESULT: HeaderName = HeaderName::from_static("x-amz-log-result");
 const EXECUTION_ARN: HeaderName = HeaderName::from_static("x-amz-durable-execution-arn");
-/// A header that AWS's front end sends with every answer of a function.
+/// A header that AWS's front end sends with every function response.
 const REMAPPED_LENGTH: HeaderName = HeaderName::from_static("x-amzn-remapped-content-length");
 
 /// The members in headers that only the general decoder reads.
@@ -43,7 +43,7 @@ static UNUSUAL: [HeaderName; 3] = [
 const INVOCATION_TYPE: HeaderName = HeaderName::from_static("x-amz-invocation-type");
 const LOG_TYPE: HeaderName = HeaderName::from_static("x-amz-log-type");
 
-/// An invocation with a checked signature and a complete body.
+/// An invocation with a verified signature and a complete body.
 #[derive(Debug)]
 pub(super) struct Call {
     pub(super) caller: Caller,
@@ -54,7 +54,7 @@ pub(super) struct Call {
 }
 
 impl Call {
-    /// Returns the typed input, checked against the model.
+    /// Returns the typed input, validated against the model.
     pub(super) fn input<T: Input>(&self) -> Result<T, ApiError> {
         let members = MODEL.members(&self.route, &self.parts, &self.body)?;
         hearth_lambda::check(self.route.operation, &members)?;
@@ -165,7 +165,7 @@ pub(super) async fn handle(app: &Arc<App>, call: &Call) -> Result<Response<Bytes
     Ok(of_execution(answer(call, outcome, log_tail), arn))
 }
 
-/// Adds the ARN of a durable execution to its answer.
+/// Adds the ARN of a durable execution to its response.
 fn of_execution(mut response: Response<Bytes>, arn: Option<String>) -> Response<Bytes> {
     if let Some(arn) = arn {
         insert(response.headers_mut(), EXECUTION_ARN, &arn);

@@ -26,20 +26,20 @@ use super::invoke::{Call, EXECUTED_VERSION, insert, respond, trace};
 use crate::app::App;
 use crate::platform::Calling;
 
-/// The answer while the invocation runs. Dropping it cancels the invocation.
+/// The response while the invocation runs. Dropping it cancels the invocation.
 pub(super) struct EventStream {
     running: Running,
     log_tail: bool,
 }
 
-/// An answer that is complete, or one that is still being written.
+/// A response that is complete, or one that is still being written.
 pub(super) enum Answered {
     Whole(Response<Bytes>),
     Streamed(Response<EventStream>),
 }
 
-/// Answers when the first part has arrived or the invocation has ended. A failure before that is an
-/// error as for Invoke.
+/// Responds when the first part has arrived or the invocation has completed. A failure before that
+/// is an error as for Invoke.
 pub(super) async fn handle(app: &Arc<App>, call: &Call) -> Result<Answered, ApiError> {
     call.authorize(app).await?;
     let input: InvokeWithResponseStreamRequest = call.input()?;
@@ -85,7 +85,7 @@ impl EventStream {
         let mut messages = Vec::new();
         match ended {
             Ok(outcome) if outcome.function_error.is_empty() => {
-                // A function that does not stream answers all at once.
+                // A function that does not stream responds all at once.
                 if !outcome.payload.is_empty() {
                     messages.extend_from_slice(&chunk(&outcome.payload));
                 }

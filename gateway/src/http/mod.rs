@@ -2,16 +2,17 @@
 //! - `server` accepts connections.
 //! - `service` has the steps of a request in their order, `url` those of a request at a function's
 //!   URL, and `grpc` those of a gRPC call.
-//! - `reported` takes the reports of an S3 server about writes.
-//! - `outside` passes requests on to servers outside, and `fronts` serves the addresses of services.
+//! - `reported` receives an S3 server's write reports.
+//! - `outside` forwards requests to external servers, and `fronts` serves the services' own
+//!   endpoints.
 //! - `public` has the unsigned requests to S3: public objects, upload forms and websites.
 //! - `domains` decides which requests a custom domain receives.
-//! - `sockets` has the WebSockets at these addresses.
+//! - `sockets` has the WebSockets at these endpoints.
 //! - `authorization_cache` has the invocations that policies have allowed.
 //! - `body` reads bodies within their limits.
 //! - `cors` allows calls from web pages.
-//! - `header_timeout` cuts off slow clients.
-//! - `sending` is an answer on its way.
+//! - `header_timeout` disconnects slow clients.
+//! - `sending` is a response being sent.
 //! - `exchanges` has the state of a connection.
 //! - `counted` records a request in the metrics and in the audit log (`audit`).
 

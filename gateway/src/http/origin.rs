@@ -1,4 +1,5 @@
-//! The address by which a client reached the cluster. Answers with links to the cluster contain it.
+//! The origin at which a client reached the cluster. It appears in responses that link to the
+//! cluster.
 
 use http::request::Parts;
 

@@ -1,6 +1,5 @@
-//! Requests that are passed on to servers outside the cluster: signature, permission, new
-//! signature. Bodies to and from S3 are passed on while they arrive. The rules are
-//! `crate::outside`'s.
+//! Forwards requests to external servers: verify the signature, authorize, and re-sign. Bodies to
+//! and from S3 are streamed. The rules are in `crate::outside`.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -37,15 +36,15 @@ use crate::platform;
 
 /// The largest body of a request with JSON. `BatchWriteItem` has up to 16 MB.
 const JSON_MAX_BYTES: usize = 17 << 20;
-/// The length of a body in chunks without its framing.
+/// The length of a chunked body without its framing.
 const DECODED_LENGTH: HeaderName = HeaderName::from_static("x-amz-decoded-content-length");
-/// The names of the checksums behind the last chunk, which are not passed on.
+/// The names of the checksums after the last chunk, which are not forwarded.
 const TRAILER: HeaderName = HeaderName::from_static("x-amz-trailer");
 
-/// A service outside, by its name in credential scopes.
+/// An external service, by its name in credential scopes.
 type Outside = (&'static str, Service);
 
-/// Returns the server outside that a request is for, if the operator configured it.
+/// Returns the external server that a request is for, if the operator configured it.
 pub(super) fn of(app: &App, parts: &Parts) -> Option<Outside> {
     let services = &app.lambda.events.services;
     outside::of(parts).filter(|(_, service)| services.has(*service))
@@ -69,7 +68,7 @@ fn address(app: &App, parts: &Parts) -> Result<s3::Address, ApiError> {
     )
 }
 
-/// Serves a request at a website or an upload form. Returns `None` for all other requests.
+/// Serves a request to a website or an upload form. Returns `None` for all other requests.
 async fn browser_request(
     app: &Arc<App>,
     client: Client<'_>,
@@ -117,7 +116,7 @@ async fn browser_request(
     Some(response)
 }
 
-/// Answers one request.
+/// Handles one request.
 pub(super) async fn handle(
     app: &Arc<App>,
     ((name, service), known, client): (Outside, &OtherService, Client<'_>),
@@ -156,7 +155,7 @@ fn refused(error: ApiError, must_close: bool) -> Refused {
     Refused { error, must_close }
 }
 
-/// Passes on a request to S3 while its body arrives.
+/// Forwards a request to S3 while its body arrives.
 async fn object(
     app: &Arc<App>,
     client: Client<'_>,
@@ -164,7 +163,7 @@ async fn object(
     (request_id, seen): (&str, &mut Seen),
 ) -> Result<Response<Body>, Refused> {
     let asks_first = parts.headers.contains_key(EXPECT);
-    // A browser asks so whether a page may send a request. It cannot sign the question.
+    // This is how a browser asks whether a page may send a request. It cannot sign the preflight.
     let is_preflight = parts.method == Method::OPTIONS
         && parts.headers.contains_key(ACCESS_CONTROL_REQUEST_METHOD)
         && body.is_end_stream();
@@ -218,8 +217,8 @@ async fn object(
     answer.map_err(|error| refused(error, !is_read.load(Ordering::Relaxed)))
 }
 
-/// Checks the caller and the permissions, and changes the address to that at the server. A
-/// browser's preflight request has no caller.
+/// Checks the caller and the permissions, and rewrites the URL for the server. A browser's
+/// preflight request has no caller.
 async fn prepare(
     app: &Arc<App>,
     (client, is_preflight): (Client<'_>, bool),
@@ -261,7 +260,7 @@ fn declare(parts: &mut Parts, digest: &str) {
     }
 }
 
-/// Changes the head of a request whose body loses its chunks.
+/// Rewrites the head of a request whose chunked encoding is being removed.
 fn unframe(parts: &mut Parts) {
     declare(parts, UNSIGNED_PAYLOAD);
     let headers = &mut parts.headers;
@@ -286,7 +285,7 @@ fn unframe(parts: &mut Parts) {
     }
 }
 
-/// A body on its way from the client to the server outside.
+/// A body being forwarded from the client to the external server.
 struct Passed {
     body: Incoming,
     chunks: Option<Box<Chunks>>,
@@ -295,7 +294,7 @@ struct Passed {
     is_read: Arc<AtomicBool>,
 }
 
-/// The reason why a body ends early. The server outside must not keep a part of an object.
+/// The reason why a body ends early. The external server must not store a partial object.
 #[derive(Debug, thiserror::Error)]
 enum PassError {
     #[error("the client's connection ended")]
@@ -332,7 +331,7 @@ impl hyper::body::Body for Passed {
                     .is_some_and(|chunks| !chunks.is_complete());
                 return Poll::Ready(is_cut.then_some(Err(PassError::Cut)));
             };
-            // Trailers of the connection are not the object's.
+            // HTTP trailers are not part of the object.
             let Ok(data) = frame.into_data() else {
                 continue;
             };

@@ -1,5 +1,5 @@
-//! The address at which an S3 server reports the writes that did not pass through Hearth. The
-//! server's webhook sends a token, which operators set at both sides (services/s3events/README.md).
+//! The endpoint at which an S3 server reports the writes that did not pass through Hearth. The
+//! server's webhook sends a token, which operators set on both sides (services/s3events/README.md).
 
 use std::sync::Arc;
 
@@ -18,17 +18,17 @@ use super::service::Client;
 use crate::app::App;
 use crate::platform;
 
-/// The path of the address.
+/// The path of the endpoint.
 const PATH: &str = "/_hearth/s3-events";
 /// The largest report. A server reports one event at a time.
 const REPORT_MAX_BYTES: usize = 1 << 20;
 
-/// Whether a request is for the address. Without a token there is no such address.
+/// Whether a request is for the endpoint. Without a token there is no such endpoint.
 pub(super) fn is_report(app: &App, parts: &Parts) -> bool {
     parts.uri.path() == PATH && !app.options.s3_events_token.0.is_empty()
 }
 
-/// Answers one report. The second value says whether bytes of its body may still arrive.
+/// Handles one report. The second value says whether bytes of its body may still arrive.
 pub(super) async fn handle(
     app: &Arc<App>,
     client: Client<'_>,
@@ -65,7 +65,7 @@ async fn answer(
             "The token is not that of s3_events_token.",
         ));
     }
-    // Servers send such a request to check that the endpoint answers.
+    // Servers send such a request to check that the endpoint responds.
     if parts.method != Method::POST {
         return Ok(());
     }
@@ -88,7 +88,7 @@ async fn answer(
     let own_key = &app.options.endpoints.s3.access_key_id;
     let reported = hearth_s3events::report(&cx, &sent, own_key).await;
     reported.map_err(|error| match error.code() {
-        // The server must send again what could not be kept.
+        // The server must resend what could not be stored.
         codes::VALIDATION => error,
         _ => ApiError::service_unavailable(error.message().to_owned()),
     })

@@ -1,5 +1,5 @@
-//! An answer's body on its way to the client. Its memory is held until the last byte is written.
-//! The connection knows since when the client has read nothing (`exchanges`).
+//! A response body being sent to the client. Its memory is held until the last byte is written. The
+//! connection tracks how long the client has not been reading (`exchanges`).
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -12,18 +12,18 @@ use hyper::body::{Body, Frame, SizeHint};
 use super::exchanges::Exchange;
 use super::service::ResponseBody;
 
-/// The size of the pieces in which a large answer is handed over. The pieces show whether a client
-/// is slow or reads nothing.
+/// The size of the chunks in which a large response is sent. The chunks show whether a client is
+/// slow or reads nothing.
 const PIECE_BYTES: usize = 256 << 10;
 
-/// The resources that a request holds until its answer is written.
+/// The resources that a request holds until its response is written.
 #[derive(Debug)]
 struct Held {
     exchange: Exchange,
     _room: Option<Share>,
 }
 
-/// The bytes of an answer, which all its pieces share.
+/// The bytes of a response, which all its chunks share.
 struct Written {
     bytes: Bytes,
     _memory: Share,
@@ -36,18 +36,18 @@ impl AsRef<[u8]> for Written {
     }
 }
 
-/// An answer's body that holds its memory until it is written.
+/// A response body that holds its memory until it is written.
 #[derive(Debug)]
 pub(super) struct Sending {
     body: ResponseBody,
-    /// The part of the body's last frame that is not handed over yet.
+    /// The part of the body's last frame that is not sent yet.
     rest: Bytes,
     held: Arc<Held>,
     memory: Arc<Budget>,
 }
 
 impl Sending {
-    /// Makes the body. `room` is the memory that the request takes beside its bytes.
+    /// Creates the body. `room` is the memory that the request uses in addition to its bytes.
     pub(super) fn new(
         body: ResponseBody,
         exchange: Exchange,
@@ -87,7 +87,7 @@ impl Body for Sending {
     ) -> Poll<Option<Result<Frame<Bytes>, Self::Error>>> {
         let this = &mut *self;
         // This also happens at the end of the body, because the client may not have read the
-        // earlier pieces yet.
+        // earlier chunks yet.
         this.held.exchange.offer();
         if this.rest.is_empty() {
             let Poll::Ready(frame) = Pin::new(&mut this.body).poll_frame(cx) else {

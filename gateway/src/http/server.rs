@@ -1,5 +1,5 @@
-//! The server, which accepts connections and serves them until the gateway ends. Requests in flight
-//! may finish then. The steps of a request are in `service`.
+//! The server, which accepts connections and serves them until the gateway shuts down. Requests in
+//! flight may finish then. The steps of a request are in `service`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,15 +26,15 @@ use crate::app::App;
 /// descriptors.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 /// The longest time for which the first clients wait for the catalog. It usually takes
-/// milliseconds. Without it, the gateway knows no APIs and refuses the operations of services.
+/// milliseconds. Without it, the gateway knows no APIs and rejects service operations.
 const CATALOG_WAIT: Duration = Duration::from_secs(2);
 /// The time after which an idle connection is closed. It is longer than the idle time of the
 /// connection pools in AWS's SDKs.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(90);
-/// The interval of HTTP/2 pings, which find clients that vanished.
+/// The interval of HTTP/2 pings, which detect clients that vanished.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(20);
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(10);
-/// The maximum number of concurrent requests on one HTTP/2 connection. It also limits the answers
+/// The maximum number of concurrent requests on one HTTP/2 connection. It also limits the responses
 /// that are held for a client that reads none.
 const STREAMS_PER_CONNECTION: u32 = 1_024;
 /// The window of a stream, large enough for payloads of 6 MB.
@@ -43,7 +43,7 @@ const CONNECTION_WINDOW_BYTES: u32 = 8 << 20;
 /// The largest head. Signed URLs and session tokens have a few KB.
 const HEAD_MAX_BYTES: usize = 64 << 10;
 
-/// Serves until `token` is cancelled and the connections have ended, or their time is over.
+/// Serves until `token` is cancelled and the connections have closed or timed out.
 pub(crate) async fn run(
     app: Arc<App>,
     grpc: Routes,
@@ -84,7 +84,7 @@ pub(crate) async fn run(
     }
     drop(listener);
     connections.close();
-    // Each connection ends itself when its time is over.
+    // Each connection closes itself when its time is up.
     connections.wait().await;
 }
 
@@ -103,7 +103,7 @@ fn builder() -> auto::Builder<TokioExecutor> {
     let mut builder = auto::Builder::new(TokioExecutor::new());
     builder
         .http1()
-        // `HeaderTimeout` cuts off slow heads, and `exchanges` finds idle connections.
+        // `HeaderTimeout` aborts slow heads, and `exchanges` detects idle connections.
         .header_read_timeout(None::<Duration>)
         .max_buf_size(HEAD_MAX_BYTES * 4);
     builder
@@ -120,17 +120,17 @@ fn builder() -> auto::Builder<TokioExecutor> {
 
 fn limits(app: &App) -> Limits {
     Limits {
-        // The client may take as long for a piece of an answer as for the whole body of a request.
+        // The client may take as long for a response chunk as for the whole body of a request.
         stall: app.options.body_timeout.0,
         first: app.options.header_timeout.0,
         idle: IDLE_TIMEOUT,
     }
 }
 
-/// Returns when the connection can be asked to end, so that the client opens another one. With
-/// HTTP/2 no request is lost by it. An HTTP/1.1 connection would be closed while a request is on
-/// its way, so it is closed after its next answer instead. The first request shows the connection's
-/// protocol.
+/// Returns when the connection can be asked to close, so that the client opens another one. With
+/// HTTP/2 no request is lost by it. An HTTP/1.1 connection would be closed while a request is in
+/// transit, so it is closed after its next response instead. The first request shows the
+/// connection's protocol.
 async fn leaves(is_http2: &SetOnce<()>, drain: &Drain) {
     is_http2.wait().await;
     drain.until(true).await;
@@ -167,14 +167,14 @@ async fn connection(
         }
         let (app, grpc, in_request) = (Arc::clone(&app), grpc.clone(), in_request.clone());
         let exchange = begun.begin();
-        // The head must count as complete already here, before the work on the answer begins. The
+        // The head must count as complete already here, before the work on the response starts. The
         // connection is read before that, and would wait for more of the head.
         if let Some(head) = in_request.begin() {
             request.extensions_mut().insert(head);
         }
         async move {
             let response = service::serve(app, grpc, request, (peer, exchange)).await;
-            // No head follows the answer that opens a WebSocket.
+            // No head follows the response that opens a WebSocket.
             let is_open = |response: &Response<_>| response.status() == SWITCHING_PROTOCOLS;
             if !response.as_ref().is_ok_and(is_open) {
                 in_request.end();

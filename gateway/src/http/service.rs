@@ -1,27 +1,27 @@
 //! The steps of a request to AWS's API, in this order:
 //!
-//! 1. Requests at URLs of functions (`url`) are recognized by their host or path. gRPC calls are
+//! 1. Requests to function URLs (`url`) are recognized by their host or path. gRPC calls are
 //!    recognized by their content type and go to their own services.
-//! 2. The request gets an id, which all answers contain.
-//! 3. The limits on requests in flight and on their memory apply. They refuse a flood of requests
+//! 2. The request gets an id, which all responses contain.
+//! 3. The limits on requests in flight and on their memory apply. They reject a flood of requests
 //!    before it costs anything.
-//! 4. Some requests leave this path here. Requests at addresses of a service, such as those of APIs,
-//!    have their own path (`fronts`). Signed links to code carry their own proof. The keys of
-//!    identity tokens are public. Preflights of browsers are not signed (`cors`). Requests to the
-//!    other services have their own path (`services`), and so have requests to servers outside
-//!    (`outside`) and to services that Hearth does not have (`other`).
+//! 4. Some requests leave this path here. Requests to a service's own endpoints, such as those of
+//!    APIs, have their own path (`fronts`). Signed links to code carry their own proof. The keys of
+//!    identity tokens are public. Browser preflights are not signed (`cors`). Requests to the other
+//!    services have their own path (`services`), and so do requests to external servers (`outside`)
+//!    and to services that Hearth does not have (`other`).
 //! 5. The signature of the head is checked, so unauthenticated clients cannot make the gateway read
 //!    a body.
 //! 6. The route is found. It sets the maximum size of the body.
 //! 7. The body is read within its limits, and its digest is checked.
 //! 8. The request is decoded and validated, and its handler runs (`invoke`, `services`).
-//! 9. Metrics and the line of the audit log are written, also if the client has left. The
+//! 9. Metrics and the line of the audit log are written, even if the client has disconnected. The
 //!    connection is closed if a part of the body was not read.
-//! 10. The answer is sent (`sending`). It keeps its memory and counts as in flight until it is
+//! 10. The response is sent (`sending`). It keeps its memory and counts as in flight until it is
 //!     written.
 //!
-//! The futures of all ways but that of `Invoke` are boxed. Their state would enlarge that of each
-//! invocation, which is copied for each request.
+//! The futures of all paths except that of `Invoke` are boxed. Their state would enlarge that of
+//! each invocation, which is copied for each request.
 
 use hearth_kit::Asked;
 use hearth_lambda::codes;
@@ -63,22 +63,23 @@ use super::{
 use crate::app::App;
 use crate::auth::legacy;
 
-/// The body of an answer. It is complete, or it arrives in parts: from gRPC, or from a streamed
-/// answer. A body that ends in an error cuts the connection.
+/// A response body. It is complete, or it arrives in parts: from gRPC, or from a streamed response.
+/// A body that ends in an error aborts the connection.
 pub(super) type ResponseBody = Either<Full<Bytes>, tonic::body::Body>;
 
-/// The approximate memory that a request takes beside its bytes, until its answer is written.
+/// The approximate memory that a request uses in addition to its bytes, until its response is
+/// written.
 pub(super) const REQUEST_BYTES: usize = 4 << 10;
 
 /// The client of a request.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Client<'a> {
     pub(super) ip: IpAddr,
-    /// The memory that the client's connection may take for requests of this kind.
+    /// The memory that the client's connection may use for requests of this kind.
     pub(super) memory: &'a Arc<Budget>,
 }
 
-/// Answers one request.
+/// Handles one request.
 pub(super) async fn serve(
     app: Arc<App>,
     routes: Routes,
@@ -96,10 +97,10 @@ pub(super) async fn serve(
     let front = front.flatten();
     let request = Request::from_parts(parts, body);
     let memory = match &at_url {
-        // This memory holds the bodies from unauthenticated clients, and the answers that they do
+        // This memory holds the bodies from unauthenticated clients, and the responses that they do
         // not read.
         Some(address) if url::is_public(&app, address) => exchange.unauthenticated(),
-        // The service of a front checks its clients after the body is read.
+        // A service frontend authenticates its clients after the body is read.
         None if front.is_some() => exchange.unauthenticated(),
         None if is_code(request.uri()) => &app.admission.code_memory,
         Some(_) | None => exchange.memory(),
@@ -196,7 +197,7 @@ fn is_code(uri: &Uri) -> bool {
     uri.path().starts_with(links::PREFIX)
 }
 
-/// An answer, and the facts that the connection needs about it.
+/// A response, and what the connection needs to know about it.
 pub(super) struct Handled {
     pub(super) response: Response<ResponseBody>,
     /// Whether bytes of this request's body may still arrive.
@@ -204,7 +205,7 @@ pub(super) struct Handled {
 }
 
 impl Handled {
-    /// Makes the answer to a client that need not prove its identity.
+    /// Builds the response for a client that need not authenticate.
     fn unsigned(response: Response<Bytes>) -> Self {
         Self {
             response: response.map(full),
@@ -277,7 +278,7 @@ async fn handle(
     }
 }
 
-/// Refuses a request to a service that Hearth does not have.
+/// Rejects a request to a service that Hearth does not have.
 async fn other(
     (service, own): (&OtherService, &[&str]),
     parts: &Parts,
@@ -299,7 +300,7 @@ pub(super) struct Refusal {
 }
 
 impl Refusal {
-    /// Returns the answer, and whether bytes of the body may still arrive.
+    /// Returns the response, and whether bytes of the body may still arrive.
     pub(super) async fn answer(
         self,
         body: &mut Incoming,
@@ -321,7 +322,7 @@ impl Refusal {
     }
 }
 
-/// Whether the texts of an error quote the request, as AWS does. An environment's variables may be
+/// Whether an error's messages quote the request, as AWS does. Environment variables may be
 /// secrets.
 fn may_quote(code: ErrorCode) -> bool {
     [
@@ -346,8 +347,7 @@ async fn answer(
     request_id: &str,
     seen: &mut Seen,
 ) -> Result<Response<ResponseBody>, Refusal> {
-    // A client that asks before it sends its body gets no signal to go on if its request is already
-    // refused.
+    // A client that sent `Expect` gets no 100 Continue if its request is already rejected.
     let asks_first = parts.headers.contains_key(EXPECT);
     let unread = |error| Refusal {
         error,
@@ -435,7 +435,7 @@ fn is_invoke(operation: &str) -> bool {
     )
 }
 
-/// Returns AWS's text for a body over its limit. The text names the invoke operation by its
+/// Returns AWS's message for a body over its limit. The message names the invoke operation by its
 /// permission.
 fn too_large(route: &Route) -> String {
     let most = max_bytes(route.operation.name);
@@ -471,7 +471,7 @@ async fn code(app: &App, parts: &Parts, request_id: &str) -> Response<Bytes> {
         .get(&digest, &app.admission.code_memory)
         .await
     {
-        // The answer takes over the memory (`sending`).
+        // The response takes over the memory (`sending`).
         Ok((content, _memory)) => {
             let mut response = Response::new(content);
             *response.status_mut() = StatusCode::OK;
@@ -498,7 +498,7 @@ mod tests {
         }
     }
 
-    /// AWS's answer to an environment that is too large contains the whole environment.
+    /// AWS's response to an environment that is too large contains the whole environment.
     #[test]
     fn texts_that_quote_an_environment_are_not_logged() {
         let variables = [("TOKEN".to_owned(), "hush".to_owned())].into();

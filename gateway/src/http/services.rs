@@ -1,4 +1,4 @@
-//! Requests to the services on the kit: signature, permission, handler, answer.
+//! Requests to the services on the kit: signature, permission, handler, response.
 
 use std::convert::Infallible;
 use std::panic::AssertUnwindSafe;
@@ -33,7 +33,7 @@ use crate::services::{Named, check_started};
 
 /// The largest body of a request. An OpenAPI document for an API has up to 6 MB.
 const REQUEST_MAX_BYTES: usize = 6 << 20;
-/// The content type that clients of signed addresses may ask for.
+/// The content type that clients of signed URLs may ask for.
 const JSON: &[u8] = b"application/json";
 
 pub(super) async fn handle(
@@ -46,7 +46,7 @@ pub(super) async fn handle(
 ) -> Handled {
     let mut service = service;
     seen.service = service.model.name;
-    // The operation is noted before the body is read, in case the client leaves.
+    // The operation is recorded before the body is read, in case the client disconnects.
     let route = of_head(service.model, parts);
     seen.operation = name(route.as_ref());
     let asked = (service.model.name, client, REQUEST_MAX_BYTES);
@@ -148,8 +148,9 @@ pub(super) async fn answer(
         let place = app.admission.requests.take(1).ok_or_else(too_busy)?;
         return Ok(streamed(events?, place, &request_id));
     }
-    // The handler runs in a task of its own. So a client that leaves does not stop it between two
-    // transactions, unless the service wants that. The members are copies of the body, whose memory is counted until the end.
+    // The handler runs in a task of its own. So a client that disconnects does not stop it between
+    // two transactions, unless the service wants that. The members are copies of the body, whose
+    // memory is counted until the end.
     let (mut sender, answer) = oneshot::channel();
     let (running, requests) = (Arc::clone(service), Arc::clone(&app.admission.requests));
     let counted = body.clone();
@@ -162,7 +163,8 @@ pub(super) async fn answer(
                 if running.is_abandoned(operation.name) {
                     return;
                 }
-                // The client has left, and its place among the requests in flight is free again.
+                // The client has disconnected, and its slot among the requests in flight is free
+                // again.
                 let _place = requests.hold(1);
                 drop(call.await);
             }
@@ -184,7 +186,7 @@ pub(super) async fn answer(
     Ok(response.map(full))
 }
 
-/// Runs a handler. A handler that panics fails its own request alone.
+/// Runs a handler. A handler that panics fails only its own request.
 async fn call_handler(
     service: &Service,
     cx: &Context,
@@ -198,8 +200,7 @@ async fn call_handler(
     })
 }
 
-/// Returns the response of a streamed answer. The answer has a place among the requests in flight
-/// until it ends.
+/// Builds a streamed response. It holds a slot among the requests in flight until it ends.
 fn streamed(events: Events, place: Share, request_id: &str) -> Response<ResponseBody> {
     let frames = events.map(move |message| {
         let _held = &place;

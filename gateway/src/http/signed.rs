@@ -1,5 +1,5 @@
 //! The steps before the handler of a service with one path: the signature of the head, the body
-//! within its limit, and the digest. The service writes the text of a refusal.
+//! within its limit, and the digest. The service writes the rejection message.
 
 use std::sync::Arc;
 
@@ -28,8 +28,7 @@ pub(super) async fn read(
     parts: &Parts,
     body: &mut Incoming,
 ) -> Result<(Caller, Bytes), Refused> {
-    // A client that asks before it sends its body gets no signal to go on if its request is already
-    // refused.
+    // A client that sent `Expect` gets no 100 Continue if its request is already rejected.
     let asks_first = parts.headers.contains_key(EXPECT);
     let claimed = match app.auth.begin(service, parts, app.unix_ms()) {
         Ok(claimed) => claimed,

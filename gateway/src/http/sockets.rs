@@ -1,5 +1,5 @@
-//! WebSockets at the addresses that a service serves itself. The service accepts a socket by its
-//! answer (`hearth_kit::Accept`). This module has the protocol and its limits. Source of the
+//! WebSockets at the endpoints that a service serves itself. The service accepts a socket through
+//! its response (`hearth_kit::Accept`). This module has the protocol and its limits. Source of the
 //! limits:
 //! <https://docs.aws.amazon.com/apigateway/latest/developerguide/apigateway-execution-service-websocket-limits-table.html>
 
@@ -38,15 +38,15 @@ const MESSAGE_MAX_BYTES: usize = 128 << 10;
 const IDLE_TIMEOUT: Duration = Duration::from_mins(10);
 /// "Connection duration for WebSocket API: 2 hours".
 const LIFE_MAX: Duration = Duration::from_hours(2);
-/// The messages of a socket that wait in each direction. The limit is Hearth's own.
+/// The maximum number of messages queued in each direction of a socket. The limit is Hearth's own.
 const WAITING_MAX: usize = 8;
-/// The time in which a client must take a message, or answer a close frame. The limit is Hearth's
-/// own.
+/// The time in which a client must read a message, or respond to a close frame. The limit is
+/// Hearth's own.
 const SEND_TIMEOUT: Duration = Duration::from_secs(30);
 
 type Stream = WebSocketStream<TokioIo<hyper::upgrade::Upgraded>>;
 
-/// The places for open sockets. They are as many as those for connections.
+/// The permits for open sockets. There are as many as for connections.
 #[derive(Debug)]
 pub(crate) struct Places(Arc<Semaphore>);
 
@@ -84,8 +84,7 @@ fn refused(status: StatusCode) -> Response<Bytes> {
     response
 }
 
-/// Returns the answer of a service. If the answer accepts a WebSocket, this starts the work with
-/// the socket.
+/// Returns the service's response. If it accepts a WebSocket, this starts serving the socket.
 pub(super) fn opened(
     app: &Arc<App>,
     cx: &Context,
@@ -119,7 +118,7 @@ pub(super) fn opened(
     answer
 }
 
-/// Runs the work with a socket, and passes its messages on.
+/// Serves a socket, forwarding its messages.
 async fn talk(
     app: Arc<App>,
     cx: Context,
@@ -132,8 +131,8 @@ async fn talk(
         return;
     };
     let passing = async {
-        // The service hears of the end by the end of its messages, also if the client left before
-        // the connection was open.
+        // The service learns of the close when its message stream ends, even if the client
+        // disconnected before the connection was open.
         let connection = match connection.await {
             Ok(connection) => TokioIo::new(connection),
             Err(error) => return debug!(%error, "a client left before its WebSocket was open"),
@@ -144,17 +143,17 @@ async fn talk(
             .max_write_buffer_size(4 * MESSAGE_MAX_BYTES);
         let stream = WebSocketStream::from_raw_socket(connection, Role::Server, Some(config));
         let passing = pass(&app, stream.await, to_service, from_service);
-        // The error means that the longest life of a connection is over.
+        // The error means that the connection has reached its maximum lifetime.
         let _ = timeout(LIFE_MAX, passing).await;
     };
-    // A panic of a service ends this connection and nothing else.
+    // A panic in a service closes this connection and nothing else.
     let talking = AssertUnwindSafe(talking).catch_unwind();
     if futures::join!(talking, passing).0.is_err() {
         error!("the work with a WebSocket panicked");
     }
 }
 
-/// Passes messages on in both directions, until one side ends.
+/// Forwards messages in both directions until one side closes.
 async fn pass(
     app: &App,
     stream: Stream,
@@ -180,7 +179,7 @@ async fn pass(
                 Frame::Text(text) => Message::Text(text.as_str().to_owned()),
                 Frame::Binary(bytes) => Message::Binary(bytes),
                 Frame::Close(_) => return,
-                // The library answers pings.
+                // The library responds to pings.
                 Frame::Ping(_) | Frame::Pong(_) | Frame::Frame(_) => continue,
             };
             if to_service.send(message).await.is_err() {
@@ -204,7 +203,7 @@ async fn pass(
             code: CloseCode::Normal,
             reason: Utf8Bytes::from_static("Connection Closed Normally"),
         };
-        // The client answers with a close frame, which ends the reading.
+        // The client responds with a close frame, which ends the read loop.
         let _ = timeout(SEND_TIMEOUT, sink.send(Frame::Close(Some(end)))).await;
         sleep(SEND_TIMEOUT).await;
     };

@@ -36,7 +36,7 @@ fn of_w3c(traceparent: &str) -> Option<String> {
 
 /// Adds a trace id if the client sent none: the id of its W3C trace, or a new one. The function's
 /// tracing continues it. An id that is longer than any real chain of traces is ignored. The
-/// function gets the id as a header, and AWS's runtimes fail at headers of 100 KB.
+/// function gets the id as a header, and AWS's runtimes fail on headers of 100 KB.
 pub(crate) fn ensure_trace_id(headers: &mut HeaderMap, seams: &Seams) {
     let sent = headers.get(&TRACE_ID);
     if sent.is_some_and(|id| id.len() <= TRACE_ID_MAX_BYTES) {

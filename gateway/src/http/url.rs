@@ -1,16 +1,16 @@
-//! The steps of a request at a function's URL, in this order:
+//! The steps of a request to a function URL, in this order:
 //!
-//! 1. The URL is found by its host or path. A request for an unknown URL is refused.
-//! 2. Preflights of browsers are answered. They are not signed, and functions do not see them.
+//! 1. The URL is found by its host or path. A request for an unknown URL is rejected.
+//! 2. Browser preflights get their response. They are not signed, and functions do not see them.
 //! 3. The signature of the head is checked, or the policy where no signature is needed. So
 //!    unauthenticated clients cannot make the gateway read a body.
 //! 4. The body is read within its limits. Then its digest is checked, and the policy for the
 //!    signer.
 //! 5. The function is invoked with the event, in the same way as all invocations.
-//! 6. The function's answer is sent, whole or in parts. The URL's own headers are on it and on
-//!    every refusal.
+//! 6. The function's response is sent, whole or in parts. The URL's own headers are on it and on
+//!    every rejection.
 //!
-//! The rules are `crate::url`'s.
+//! The rules are in `crate::url`.
 
 use hearth_lambda::codes;
 use hearth_lambda::errors::{api_error, too_busy};
@@ -50,7 +50,7 @@ use hearth_kit::Caller;
 /// The name of these requests in metrics and traces. It is AWS's name of the permission.
 pub(super) const OPERATION: &str = "InvokeFunctionUrl";
 const REQUEST_ID: HeaderName = HeaderName::from_static("x-amzn-requestid");
-/// AWS's texts of refusals.
+/// AWS's rejection messages.
 const FORBIDDEN: &str = "Forbidden. For troubleshooting Function URL authorization issues, see: https://docs.aws.amazon.com/lambda/latest/dg/urls-auth.html";
 const UNKNOWN: &[u8] = b"{\"Message\":null}";
 const FAILED: &[u8] = b"Internal Server Error";
@@ -80,7 +80,7 @@ struct Call<'a> {
     request_id: &'a str,
 }
 
-/// Answers one request.
+/// Handles one request.
 pub(super) async fn handle(
     app: &Arc<App>,
     (address, client): (Address, Client<'_>),
@@ -131,7 +131,7 @@ pub(super) async fn handle(
 }
 
 impl Call<'_> {
-    /// Returns the answer, and whether bytes of the body may still arrive.
+    /// Returns the response, and whether bytes of the body may still arrive.
     async fn answer(&self, body: &mut Incoming) -> (Response<ResponseBody>, bool) {
         let (cors, asked) = (self.url.config.cors(), &self.parts.headers);
         let headers = cors.and_then(|cors| cors::preflight(cors, &self.parts.method, asked));
@@ -149,8 +149,7 @@ impl Call<'_> {
     }
 
     async fn invoked(&self, body: &mut Incoming) -> Result<Response<ResponseBody>, Refusal> {
-        // A client that asks before it sends its body gets no signal to go on if its request is
-        // already refused.
+        // A client that sent `Expect` gets no 100 Continue if its request is already rejected.
         let asks_first = self.parts.headers.contains_key(EXPECT);
         let unread = |error| Refusal {
             error,
@@ -255,7 +254,7 @@ impl Call<'_> {
     }
 }
 
-/// Returns the refusal for a request without a signature. Its text names the page with more
+/// Returns the rejection for a request without a signature. Its message names the page with more
 /// information.
 fn unsigned(error: ApiError) -> ApiError {
     match error.code() {
@@ -275,7 +274,7 @@ async fn buffered(app: &App, ready: InvokeCall) -> Result<Response<ResponseBody>
     })
 }
 
-/// Answers once the head is known. `None`: the function failed, or its answer has no valid head.
+/// Responds once the head is known. `None`: the function failed, or its response has no valid head.
 pub(super) async fn streamed(
     app: &Arc<App>,
     ready: InvokeCall,
@@ -284,8 +283,8 @@ pub(super) async fn streamed(
     let mut running = Running::begin(Arc::clone(&app.lambda), ready, place);
     poll_fn(|cx| running.poll_begun(cx)).await?;
     if !running.has_part() {
-        // A function that does not stream answers all at once, and its answer is passed on unread.
-        // This was recorded from AWS.
+        // A function that does not stream responds all at once, and its response is forwarded
+        // unparsed. This was recorded from AWS.
         return Ok(match running.take_end() {
             Some(Ok(outcome)) if outcome.function_error.is_empty() => {
                 let Reply { head, body } = Reply::plain(outcome.payload);
@@ -323,7 +322,7 @@ async fn head_of(running: &mut Running) -> Option<(Head, Bytes)> {
     None
 }
 
-/// A body that the function still writes. Dropping it cancels the invocation.
+/// A body that the function is still writing. Dropping it cancels the invocation.
 struct Parted {
     running: Running,
     /// The part of the body that arrived with the head.
@@ -332,8 +331,8 @@ struct Parted {
     is_cut: bool,
 }
 
-/// The error of an incomplete body. "Lambda terminates the connection": a client must not take a
-/// part of the body for the whole.
+/// The error of an incomplete body. "Lambda terminates the connection": a client must not mistake a
+/// partial body for the whole.
 #[derive(Clone, Copy, Debug, thiserror::Error)]
 #[error("the function failed in the middle of its response")]
 struct CutOff;
@@ -361,7 +360,7 @@ impl Body for Parted {
             None => Poll::Ready(None),
             Some(Ok(outcome)) if outcome.function_error.is_empty() => Poll::Ready(None),
             Some(_) => {
-                // hyper drops its unwritten bytes at an error. This pause lets it write them.
+                // hyper drops its unwritten bytes on an error. This pause lets it write them.
                 this.is_cut = true;
                 cx.waker().wake_by_ref();
                 Poll::Pending
@@ -377,8 +376,8 @@ fn respond(head: Head, body: ResponseBody) -> Response<ResponseBody> {
     response
 }
 
-/// Removes the body of an answer that may have none. With HTTP/1.1 hyper removes such a body
-/// itself. With HTTP/2 hyper keeps it, and clients refuse the whole answer.
+/// Removes the body of a response that must not have one. With HTTP/1.1 hyper removes such a body
+/// itself. With HTTP/2 hyper keeps it, and clients reject the whole response.
 pub(super) fn without_forbidden_body(
     (version, method): (Version, &Method),
     response: Response<ResponseBody>,
@@ -399,7 +398,7 @@ pub(super) fn without_forbidden_body(
     response
 }
 
-/// Returns the answer for a function that failed, or that returned no valid response.
+/// Returns the response for a function that failed, or that returned no valid response.
 fn failed() -> Response<ResponseBody> {
     let head = Head {
         status: StatusCode::BAD_GATEWAY,
@@ -414,7 +413,7 @@ fn preflight(headers: HeaderMap) -> Response<ResponseBody> {
     respond(head, full(Bytes::new()))
 }
 
-/// Returns the answer for an unknown URL. `is_complete`: this gateway knows all URLs.
+/// Returns the response for an unknown URL. `is_complete`: this gateway knows all URLs.
 fn unknown(is_complete: bool, request_id: &str) -> Response<ResponseBody> {
     if !is_complete {
         let text = "Not all URLs of functions are known here yet. Try again.";
@@ -429,7 +428,7 @@ fn unknown(is_complete: bool, request_id: &str) -> Response<ResponseBody> {
 mod tests {
     use super::*;
 
-    /// A client that receives "no such URL" does not ask again.
+    /// A client that receives "no such URL" does not retry.
     #[test]
     fn there_is_no_such_url_only_when_all_are_known() {
         for (is_complete, status) in [(false, 503), (true, 403)] {
@@ -437,7 +436,7 @@ mod tests {
         }
     }
 
-    /// HTTP/2's answers must be like HTTP/1.1's, where hyper removes the body.
+    /// HTTP/2 responses must match HTTP/1.1's, where hyper removes the body.
     #[test]
     fn answers_of_http2_that_may_have_no_body_have_none() {
         for (method, version, status, expected) in [

@@ -10,10 +10,10 @@ use serde::de::{DeserializeSeed, Error, MapAccess, SeqAccess, Visitor};
 use serde::{Deserializer, Serialize, Serializer};
 use serde_json::Number;
 
-/// The most values in a document. A DynamoDB attribute is two values. serde_json limits the depth
-/// to 128.
+/// The maximum number of values in a document. A DynamoDB attribute is two values. serde_json
+/// limits the depth to 128.
 const VALUES_MAX: usize = 1 << 18;
-/// The most memory for one value without its text.
+/// The maximum memory for one value without its text.
 const VALUE_BYTES: usize = 96;
 
 /// A JSON value.
@@ -28,7 +28,7 @@ pub(super) enum Json {
     Object(Box<[(Box<str>, Json)]>),
 }
 
-/// Returns the most memory that the parsed and the rewritten form of a body take, in bytes.
+/// Returns the maximum memory that the parsed and the rewritten form of a body use, in bytes.
 pub(super) fn memory_for(body_bytes: usize) -> usize {
     2 * body_bytes + VALUE_BYTES * VALUES_MAX.min(body_bytes / 2)
 }

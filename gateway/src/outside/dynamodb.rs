@@ -14,12 +14,13 @@ use super::lookup::Description;
 use super::resource::{Resource, Target, name};
 use super::{Needed, partiql};
 
-/// The most tables, statements or actions in one request, as on AWS.
+/// The maximum number of tables, statements or actions in one request, as on AWS.
 const ENTRIES_MAX: usize = 100;
-/// The most attributes that policies evaluate. With more, `dynamodb:Attributes` is unknown.
+/// The maximum number of attributes that policies evaluate. With more, `dynamodb:Attributes` is
+/// unknown.
 const ATTRIBUTES_MAX: usize = 1_000;
 
-/// The way in which an operation names its resources.
+/// How an operation names its resources.
 #[derive(Clone, Copy)]
 enum Kind {
     Account,
@@ -312,7 +313,7 @@ fn item<'a>(
     action: &str,
     request: &'a Json,
 ) -> Result<Access<'a>, ApiError> {
-    // Transactions do not have this member, so the server would return all attributes.
+    // Transactions do not support this member, so the server would return all attributes.
     if call.operation.starts_with("Transact") && request.has("AttributesToGet") {
         return Err(invalid("AttributesToGet"));
     }

@@ -7,11 +7,11 @@ use super::document::Json;
 
 /// The longest statement: 8,192 characters. Expressions are shorter.
 const TEXT_MAX_BYTES: usize = 4 * 8_192;
-/// The deepest parentheses in which keys are found.
+/// The maximum parenthesis depth at which keys are found.
 const DEPTH_MAX: usize = 32;
 /// The longest partition key, in base64.
 const KEY_MAX_BYTES: usize = 2_800;
-/// The words of the grammars. They are reserved, so they are not names of attributes.
+/// The grammars' keywords. They are reserved, so they are not names of attributes.
 const KEYWORDS: &str = "ADD AND ASC BETWEEN BY DELETE DESC FALSE IN IS MISSING NOT NULL OR ORDER \
                         REMOVE SET TRUE WHERE";
 

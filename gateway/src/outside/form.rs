@@ -27,7 +27,7 @@ const EXEMPT: [&str; 5] = [
     "signature",
     "x-amz-signature",
 ];
-/// The starts of the names of fields that are headers of the upload. Other fields, such as
+/// The name prefixes of the fields that are headers of the upload. Other fields, such as
 /// `x-amz-copy-source`, never reach the server.
 const HEADERS: [&str; 13] = [
     "cache-control",
@@ -117,7 +117,8 @@ impl FormFields {
     /// Adds a field.
     ///
     /// # Errors
-    /// The form has the field already. The policy could then check another value than the upload uses.
+    /// The form has the field already. The policy could then check a different value than the
+    /// upload uses.
     pub(crate) fn add(&mut self, name: &str, value: String) -> Result<(), ApiError> {
         match self.0.insert(name.to_ascii_lowercase(), value) {
             None => Ok(()),

@@ -32,7 +32,7 @@ const SELECTORS: [&str; 9] = [
     "StreamName",
     "TableName",
 ];
-/// The size from which a body is not processed on a serving thread.
+/// The size at or above which a body is not processed on a serving thread.
 const LARGE_BYTES: usize = 64 << 10;
 
 /// Returns the content type of a service's JSON protocol, and the prefixes of its targets.
@@ -123,7 +123,7 @@ pub(super) fn find<T: Copy>(table: &[(T, &str)], operation: &str) -> Result<T, A
 }
 
 impl Call {
-    /// Builds a request of the gateway itself.
+    /// Builds a request on the gateway's own behalf.
     pub(super) fn new(service: Service, operation: &str, input: Json) -> Self {
         Self {
             service,

@@ -29,7 +29,8 @@ fn needed(service: Service, operation: &str, input: &Value) -> Result<Vec<Needed
     }
 }
 
-/// Returns the actions and resources of a request as one text. It is empty for a rejected request.
+/// Returns the actions and resources of a request as one string. It is empty for a rejected
+/// request.
 fn summary(service: Service, operation: &str, input: &Value) -> String {
     let all = needed(service, operation, input).unwrap_or_default();
     let all = all.iter().map(|one| {

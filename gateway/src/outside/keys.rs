@@ -37,7 +37,7 @@ pub(super) fn is_embedded(app: &App, service: Service) -> bool {
     endpoint.access_key_id == EMBEDDED_ACCESS_KEY_ID
 }
 
-/// Returns a service's error for an error of KMS.
+/// Converts a KMS error to the service's error.
 fn error(service: Service, failure: Failure) -> ApiError {
     if failure.is_passing() {
         return ApiError::service_unavailable(failure.message);
@@ -128,7 +128,7 @@ pub(super) async fn check(
     checked.map_err(|failure| error(resource.service(), failure))
 }
 
-/// Validates the key that a request gives to a table or a stream. `resource` is the request's.
+/// Validates the key that a request assigns to a table or a stream. `resource` is the request's.
 pub(super) async fn validate(
     app: &App,
     cx: &Context,

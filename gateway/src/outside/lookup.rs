@@ -26,13 +26,13 @@ use crate::app::App;
 const FRESH_MS: u64 = 1_000;
 const ENTRIES_MAX: usize = 1_000;
 const RESPONSE_MAX_BYTES: usize = 1 << 20;
-/// The most pages of tags. A resource has up to 50 tags, and a page has at least 10.
+/// The maximum number of pages of tags. A resource has up to 50 tags, and a page has at least 10.
 const PAGES_MAX: usize = 10;
 
-/// The facts about a resource.
+/// What authorization needs to know about a resource.
 #[derive(Debug, Default)]
 pub(super) struct Description {
-    /// The tags. A missing resource has none. `None` if the server does not tell them.
+    /// The tags. A missing resource has none. `None` if the server does not report them.
     pub(super) tags: Option<Tags>,
     /// The partition key of a table, and those of its indexes by their names.
     pub(super) partition_keys: BTreeMap<Option<String>, String>,
@@ -173,7 +173,7 @@ async fn stream_key(app: &App, name: &str) -> Result<Option<String>, ApiError> {
 }
 
 /// Returns a subresource of a bucket or an object. It is empty if it does not exist, and `None` if
-/// the server does not tell it.
+/// the server does not report it.
 pub(crate) async fn s3_document(app: &App, path: &str) -> Result<Option<Element>, ApiError> {
     let request = s3_request(Method::GET, path)?;
     Ok(match fetch(app, Service::S3, request).await? {

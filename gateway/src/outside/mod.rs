@@ -1,6 +1,6 @@
-//! Requests to servers outside the cluster: S3, DynamoDB, Kinesis and SQS. A server sees only the
-//! operator's key, so the gateway parses a request once, authorizes the parsed request, and forwards
-//! exactly that.
+//! Requests to external servers: S3, DynamoDB, Kinesis and SQS. A server sees only the operator's
+//! key, so the gateway parses a request once, authorizes the parsed request, and forwards exactly
+//! that.
 //! - `s3` parses the head of a request to S3, and `xml` its body. `s3_actions` and `s3_access` have
 //!   its permissions.
 //! - `json` parses the requests to the other services, with the parser in `document`.
@@ -8,9 +8,9 @@
 //! - `expression` and `partiql` find the tables, attributes and keys in DynamoDB's languages.
 //! - `tokens` binds shard iterators to their streams.
 //! - `lookup` reads tags and key schemas for condition keys.
-//! - `public_access` enforces the settings of buckets against public policies.
+//! - `public_access` enforces the bucket settings that block public policies.
 //! - `form` has the policies of upload forms, and `website` the rules of static websites.
-//! - `keys` enforces KMS keys, and `work` limits the work of policies.
+//! - `keys` enforces KMS keys, and `work` limits the cost of policy evaluation.
 
 mod document;
 mod dynamodb;
@@ -50,8 +50,8 @@ use self::work::PolicyCosts;
 pub(crate) use self::work::PolicyWork;
 use crate::app::App;
 
-/// The condition keys that are the same for all requests. The operator's proxy decides on TLS, as for
-/// `aws:SecureTransport`. Hearth has no access points and no access grants.
+/// The condition keys that are the same for all requests. The operator's proxy is responsible for
+/// TLS, as for `aws:SecureTransport`. Hearth has no access points and no access grants.
 const CONSTANT_KEYS: [(&str, &str); 6] = [
     ("s3:tlsversion", "1.3"),
     (KNOWN, "s3:accessgrantsinstancearn"),
@@ -60,10 +60,10 @@ const CONSTANT_KEYS: [(&str, &str); 6] = [
     (KNOWN, "s3:dataaccesspointaccount"),
     (KNOWN, "s3:dataaccesspointarn"),
 ];
-/// The most tags in a request, and the longest key or value in bytes.
+/// The maximum number of tags in a request, and the longest key or value in bytes.
 const TAGS_MAX: usize = 200;
 const TAG_MAX_BYTES: usize = 1_024;
-/// The most parameters in a query or a form.
+/// The maximum number of parameters in a query or a form.
 const PARAMETERS_MAX: usize = 2_000;
 /// All characters except RFC 3986's unreserved ones.
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
@@ -78,7 +78,7 @@ pub(crate) type Tags = Vec<(String, String)>;
 /// The names of the condition keys for the tags in a request.
 #[derive(Clone, Copy)]
 struct TagKeys {
-    /// The start of the key for each tag.
+    /// The prefix of the key for each tag.
     family: &'static str,
     /// The key that lists the keys of the tags.
     keys: &'static str,
@@ -89,7 +89,7 @@ const REQUEST_TAGS: TagKeys = TagKeys {
     keys: "aws:tagkeys",
 };
 
-/// The services outside, by their names in credential scopes.
+/// The external services, by their names in credential scopes.
 pub(crate) const SERVICES: [(&str, Service); 4] = [
     ("s3", Service::S3),
     ("dynamodb", Service::DynamoDb),
@@ -102,7 +102,7 @@ pub(crate) fn named(name: &str) -> Option<(&'static str, Service)> {
     SERVICES.into_iter().find(|(known, _)| *known == name)
 }
 
-/// Returns the service that a request is for, if it is one outside.
+/// Returns the service that a request is for, if it is external.
 pub(crate) fn of(parts: &Parts) -> Option<(&'static str, Service)> {
     named(&sigv4::claimed_service(parts)?)
 }
@@ -272,7 +272,7 @@ fn is_member(cx: &Context, owner: &AccountId) -> bool {
     cx.account() == owner && cx.caller.identity != Identity::Anonymous
 }
 
-/// Whether policies decide about a caller. The root of the servers' account has all permissions.
+/// Whether policies apply to a caller. The root of the servers' account has all permissions.
 pub(crate) fn has_conditions(app: &App, cx: &Context) -> bool {
     let is_owner = cx.caller.is_root() && cx.account() == app.auth.root();
     !is_owner || cx.permissions.check("*", "*").is_err()
@@ -311,7 +311,8 @@ pub(crate) async fn authorize_part(
     let (owner, services) = (app.auth.root(), &app.lambda.events.services);
     let mut with_keys = BTreeMap::new();
     for mut one in needed {
-        // Another server, or a proxy before it, may resolve such a key to one that was not authorized.
+        // Another server, or a proxy in front of it, may resolve such a key to one that was not
+        // authorized.
         if one.action.starts_with("s3:")
             && has_dot_segment(&one.resource)
             && !keys::is_embedded(app, Service::S3)
@@ -349,7 +350,7 @@ pub(crate) async fn authorize_part(
         })?;
         let mut checked = check(owner, cx, &one, policy);
         // A request that is allowed while a key is unknown is allowed with any value of it. So only
-        // a denial costs the request for an object's tags.
+        // a denial triggers the request for an object's tags.
         if checked.is_err()
             && let Some(path) = &one.object_tags
             && let Some(tags) = lookup::s3_tags(app, path).await?
@@ -368,7 +369,7 @@ pub(crate) async fn authorize_part(
     Ok(())
 }
 
-/// Evaluates the policies for one permission. The server outside knows one key, so it keeps the
+/// Evaluates the policies for one permission. The external server knows one key, so it stores the
 /// resources of one account: that of the operator's credentials. Other accounts reach the buckets
 /// whose policies allow it.
 fn check(
@@ -415,7 +416,7 @@ mod tests {
 
     use super::*;
 
-    /// Every service outside has one key, so the account decides before any policy does.
+    /// Every external service has one key, so the account decides before any policy does.
     #[test]
     fn other_accounts_reach_no_server_outside() {
         let owner: AccountId = "111111111111".parse().unwrap();

@@ -12,7 +12,7 @@ use crate::app::App;
 
 /// The setting that rejects a new public policy.
 pub(crate) const BLOCK_POLICY: &str = "BlockPublicPolicy";
-/// The setting that keeps other accounts out of a bucket with a public policy.
+/// The setting that blocks other accounts from a bucket with a public policy.
 pub(super) const RESTRICT_BUCKET: &str = "RestrictPublicBuckets";
 
 /// The condition keys with which a statement for all principals is not public.
@@ -52,7 +52,7 @@ fn is_public(statement: &Statement) -> bool {
     statement.effect == Effect::Allow && is_for_all && !is_fixed
 }
 
-/// Denies a request if a policy is public and the bucket has a setting against that.
+/// Denies a request if a policy is public and the bucket has a setting that blocks it.
 pub(crate) async fn check(
     app: &App,
     bucket: &str,

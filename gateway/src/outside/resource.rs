@@ -1,4 +1,4 @@
-//! The resources of servers outside, and their ARNs.
+//! The resources of external servers, and their ARNs.
 
 use hearth_aws_client::Service;
 use hearth_aws_protocol::ApiError;
@@ -42,7 +42,7 @@ pub(super) struct Target {
     /// The ARN with the cluster's region and account. Servers may ignore both, so policies always
     /// see this ARN.
     arn: String,
-    /// The ARN as it was sent, if it is another one. It needs the permission too.
+    /// The ARN as it was sent, if it differs. It needs the permission too.
     sent: Option<String>,
 }
 

@@ -1,5 +1,5 @@
 //! The head of a request to S3. Its bucket, key, query and copy source are parsed, and the server
-//! gets them in one canonical spelling.
+//! gets them in one canonical form.
 
 use std::net::IpAddr;
 
@@ -29,8 +29,8 @@ const SIGNATURE: [&str; 11] = [
 
 /// The header with the object to copy.
 pub(super) const COPY_SOURCE: &str = "x-amz-copy-source";
-/// The starts of the `x-amz-*` names that no policy evaluates. They may be repeated in headers, and
-/// they stay in the query.
+/// The prefixes of the `x-amz-*` names that no policy evaluates. They may be repeated in headers,
+/// and they stay in the query.
 const NEUTRAL: [&str; 7] = [
     "x-amz-checksum-",
     "x-amz-content-sha256",
@@ -157,8 +157,8 @@ impl Address {
         Some(value.as_deref().unwrap_or_default())
     }
 
-    /// Rewrites a head to its canonical form. This follows the check of the signature, and precedes
-    /// the authorization.
+    /// Rewrites a head to its canonical form. This follows signature verification, and precedes the
+    /// authorization.
     pub(crate) fn canonicalize(&mut self, parts: &mut Parts) -> Result<(), ApiError> {
         let headers = &mut parts.headers;
         let repeated = |name: &str| invalid_argument(format!("{name} has more than one value."));

@@ -39,7 +39,7 @@ const OBJECT_TAGS: TagKeys = TagKeys {
     keys: "s3:requestobjecttagkeys",
 };
 
-/// A request whose body decides about its permissions.
+/// A request whose body determines its permissions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Document {
     /// `DeleteObjects`.

@@ -3,8 +3,8 @@
 
 use http::Method;
 
-/// A subresource: the parameter, and the ends of the actions to read it, to write it and to delete
-/// it. Servers ignore it if the method of the request has no action here.
+/// A subresource: the parameter, and the suffixes of the actions to read it, to write it and to
+/// delete it. Servers ignore it if the method of the request has no action here.
 pub(super) type Subresource = (&'static str, &'static str, &'static str, &'static str);
 
 pub(super) const OF_BUCKETS: [Subresource; 24] = [
@@ -153,7 +153,7 @@ pub(super) const OF_POSTS: [Subresource; 4] = [
     ("uploads", "", "PutObject", ""),
 ];
 
-/// The headers of new objects that need an action beside `s3:PutObject`. Source:
+/// The headers of new objects that need an action besides `s3:PutObject`. Source:
 /// <https://docs.aws.amazon.com/service-authorization/latest/reference/list_s3.html>
 pub(super) const OF_HEADERS: [(&str, &str); 10] = [
     ("x-amz-acl", "s3:PutObjectAcl"),
@@ -171,7 +171,7 @@ pub(super) const OF_HEADERS: [(&str, &str); 10] = [
     ("x-amz-tagging", "s3:PutObjectTagging"),
 ];
 
-/// The ends of the actions with another name for versions: `s3:GetObjectVersionTagging`.
+/// The suffixes of the actions with another name for versions: `s3:GetObjectVersionTagging`.
 const OF_VERSIONS: [&str; 3] = ["Acl", "Attributes", "Tagging"];
 
 /// Returns the actions of a request about one kind of resource: one for each subresource, since the
@@ -193,7 +193,7 @@ pub(super) fn actions(
     };
     let mut found = subresources.to_vec();
     found.retain(is_used);
-    // The version of an object says which one a subresource is of.
+    // The object version selects which version a subresource belongs to.
     let is_of_version = found.len() > 1 && has("versionId");
     if is_of_version {
         found.retain(|(name, ..)| *name != "versionId");

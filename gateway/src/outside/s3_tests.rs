@@ -1,4 +1,4 @@
-//! Addresses of requests to S3, and the permissions for them.
+//! Tests of S3 request targets, and the permissions for them.
 
 use http::Request;
 

@@ -1,4 +1,4 @@
-//! The permissions for requests to an SQS server outside. Source:
+//! The permissions for requests to an external SQS server. Source:
 //! <https://docs.aws.amazon.com/service-authorization/latest/reference/list_amazonsqs.html>
 
 use hearth_aws_protocol::ApiError;

@@ -14,7 +14,7 @@ use serde_json::value::{RawValue, to_raw_value};
 use super::json::{Call, Encoding, by_size};
 use crate::app::App;
 
-/// The largest response with a token: 10 MB of records in base64, with some room.
+/// The largest response with a token: 10 MB of records in base64, with some headroom.
 const RESPONSE_MAX_BYTES: usize = 32 << 20;
 /// The end of an item of indefinite length.
 const CBOR_BREAK: u8 = 0xff;

@@ -10,7 +10,7 @@ use super::xml::Element;
 #[derive(Debug)]
 pub(crate) struct Website(pub(crate) Element);
 
-/// A request at a website.
+/// A request to a website.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PageRequest<'a> {
     /// The scheme and the host, such as `http://b.s3-website.localhost:9000`.

@@ -1,5 +1,5 @@
-//! The limit on the work of policies for one request. A request for many objects or items evaluates
-//! the caller's policies once for each, so the work is the product of two sizes.
+//! The limit on policy evaluation work for one request. A request for many objects or items
+//! evaluates the caller's policies once for each, so the work is the product of two sizes.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use hearth_core::policy::{Policy, Values};
 
 use super::Needed;
 
-/// The most steps of one request. A step takes about 25 ns.
+/// The maximum number of steps per request. A step takes about 25 ns.
 const STEPS_MAX: usize = 20_000_000;
 /// The bytes of resources and condition values that a request may have before its steps are counted.
 /// Usual requests stay below, and so do not pay for the estimate.

@@ -1,5 +1,5 @@
 //! The XML documents of S3 that select objects or set tags. The server gets the parsed document,
-//! written again.
+//! re-serialized.
 
 use hearth_aws_protocol::{ApiError, ErrorCode};
 use quick_xml::Reader;
@@ -8,7 +8,7 @@ use quick_xml::events::Event;
 
 use super::Tags;
 
-/// The most elements: 1,000 objects to delete with five members each.
+/// The maximum number of elements: 1,000 objects to delete with five members each.
 const ELEMENTS_MAX: usize = 6_002;
 const DEPTH_MAX: usize = 8;
 

@@ -17,14 +17,14 @@ use super::cluster::cluster;
 use super::grpc::signed;
 use super::worker::FakeWorker;
 
-/// A subscriber that keeps the lines.
+/// A subscriber that stores the lines.
 #[derive(Clone, Default)]
 struct Heard(Arc<Mutex<Vec<String>>>);
 
 impl Heard {
     /// Receives the lines of this thread until the result is dropped. With a single subscriber,
     /// `tracing` asks only the first thread that reaches a line whether the line has a subscriber,
-    /// and keeps this answer for all threads. With a second subscriber it asks the subscribers.
+    /// and caches the result for all threads. With a second subscriber it asks the subscribers.
     fn listen(&self) -> (DefaultGuard, Dispatch) {
         let hearing = tracing::subscriber::set_default(self.clone());
         (hearing, Dispatch::new(self.clone()))
@@ -92,13 +92,13 @@ async fn control_calls_by_grpc_leave_a_line() {
     }
 }
 
-/// A caller cannot hide a change by leaving before the answer.
+/// A caller cannot hide a change by disconnecting before the response.
 #[tokio::test]
 async fn a_control_call_whose_client_goes_away_leaves_a_line() {
     let heard = Heard::default();
     let _hearing = heard.listen();
     let cluster = cluster(&["f"], vec![FakeWorker::new(1, 9, &[])], Some(9)).await;
-    // The gateway repeats the request again and again.
+    // The gateway keeps retrying the request.
     cluster.controller.not_done.store(u32::MAX, SeqCst);
     let asked = async {
         while cluster.controller.not_done.load(SeqCst) == u32::MAX {

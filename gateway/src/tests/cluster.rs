@@ -46,15 +46,15 @@ pub(crate) struct FakeController {
     pub(crate) grants: Option<u32>,
     pub(crate) asked: AtomicU32,
     pub(crate) gets: AtomicU32,
-    /// Whether controllers carry out a write once by its token, and report this ability.
+    /// Whether controllers deduplicate writes by token, and report this ability.
     pub(crate) takes_once: AtomicBool,
-    /// The answers to writes, by token.
+    /// The responses to writes, by token.
     once: Mutex<BTreeMap<String, Result<ControlReply, Error>>>,
-    /// The number of writes that are carried out and then lose their answers.
+    /// The number of writes that are executed but whose responses are lost.
     pub(crate) lost_answers: AtomicU32,
-    /// The number of operations that are refused, as by a controller without a leader.
+    /// The number of operations that are rejected, as by a controller without a leader.
     pub(crate) not_done: AtomicU32,
-    /// The number of capacity requests that are answered as if the function were unknown.
+    /// The number of capacity requests that are handled as if the function were unknown.
     pub(crate) unknown: AtomicU32,
     pub(crate) catalog: FakeCatalog,
 }
@@ -362,7 +362,7 @@ pub(crate) async fn cluster_with(
     cluster
 }
 
-/// A complete answer.
+/// A complete response.
 #[derive(Debug)]
 pub(crate) struct Answer {
     pub(crate) status: u16,

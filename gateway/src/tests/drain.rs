@@ -1,4 +1,4 @@
-//! Tests of a gateway that drains: its clients must change to another gateway, and an operator must
+//! Tests of a draining gateway: its clients must switch to another gateway, and an operator must
 //! see when the drain is complete.
 
 use std::time::Duration;
@@ -44,8 +44,8 @@ async fn until_metric(cluster: &Cluster, line: &str) {
     tokio::time::timeout(LONG, waiting).await.expect(line);
 }
 
-/// The first answer has begun, and the second has not. A watch of the health never ends, and does
-/// not delay the drain.
+/// The first response has started, and the second has not. A health watch never ends, and does not
+/// delay the drain.
 #[tokio::test]
 async fn streamed_answers_and_grpc_calls_are_in_flight_until_they_end() {
     let worker = FakeWorker::new(1, 9, &[("begins", 1), ("holds", 1)]);

@@ -73,7 +73,7 @@ async fn at_the_limit_the_answer_is_awss_throttle_and_is_remembered() {
     assert!(cluster.controller.asked.load(SeqCst) <= 3);
 }
 
-/// Workers' refusals end an invocation only after the leader has answered.
+/// Worker rejections fail an invocation only after the leader has responded.
 #[tokio::test]
 async fn without_a_leader_an_invocation_outlasts_refusals() {
     let worker = worker(9, &[("busy-at-first", 1)]);
@@ -210,7 +210,7 @@ async fn requests_in_flight_end_before_the_gateway_does() {
         (answer, cluster)
     };
     // The invocation waits for a sandbox, which is ready only after the shutdown of the gateway has
-    // begun.
+    // started.
     let waiting = async {
         while controller.workers[0]
             .0

@@ -1,4 +1,4 @@
-//! The list of operations in `docs/services/api.md`, which is made from the table of services.
+//! The list of operations in `docs/services/api.md`, which is generated from the table of services.
 
 use std::path::Path;
 
@@ -30,7 +30,7 @@ fn list() -> String {
     text
 }
 
-/// Compares a part of a page of the documentation with its source, or writes it.
+/// Compares a section of a documentation page with its source, or writes it.
 fn check(page: &str, (begin, end): (&str, &str), wanted: &str) {
     let path = Path::new(env!("CARGO_MANIFEST_DIR"))
         .join("../docs")

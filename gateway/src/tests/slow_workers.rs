@@ -1,5 +1,5 @@
-//! Tests of workers that stop answering. They get no more invocations, and the invocations that
-//! they have are not repeated.
+//! Tests of workers that stop responding. They get no more invocations, and the invocations that
+//! they have are not retried.
 
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::{Duration, Instant};
@@ -23,8 +23,8 @@ async fn pair(function: &'static str) -> Cluster {
     for index in [0, 1] {
         while cluster.worker(index).seen.lock().unwrap().invokes == 0 {
             // These are more invocations than one worker has sandboxes. Of two equal workers
-            // `pick_warm` takes the one with the lower id, so invocations one after the other might
-            // never reach the second worker.
+            // `pick_warm` picks the one with the lower id, so sequential invocations might never
+            // reach the second worker.
             let several = (0..8).map(|_| cluster.invoke(function, "1"));
             for answer in futures::future::join_all(several).await {
                 assert_eq!(answer.status, 200);
@@ -42,8 +42,8 @@ fn clock() -> Instant {
     Instant::now()
 }
 
-/// Invocations that a worker has wait for its answer, as they may have begun. Later invocations do
-/// not wait for this worker.
+/// Invocations already sent to a worker wait for its response, as they may have started. Later
+/// invocations do not wait for this worker.
 #[tokio::test]
 async fn a_stopped_worker_is_sent_nothing_more_and_what_it_has_is_not_repeated() {
     let cluster = pair("echo").await;
@@ -172,7 +172,7 @@ async fn starts_are_for_others_while_a_disk_stalls() {
     assert_eq!((answer.status, starts()), (200, (1, 1)));
     assert_eq!(cluster.invoke("colder", "1").await.status, 200);
     assert_eq!(starts(), (1, 2));
-    // This worker answers after it has reported its disk. The next start goes to a worker that is
+    // This worker responds after it has reported its disk. The next start goes to a worker that is
     // known to be healthy.
     stalled.say_disk(false).await;
     let before = stalled.seen.lock().unwrap().invokes;

@@ -1,4 +1,4 @@
-//! Tests of the memory for unsigned requests, and of the memory for the events that are made from
+//! Tests of the memory for unsigned requests, and of the memory for the events that are built from
 //! requests.
 
 use std::convert::Infallible;
@@ -63,8 +63,8 @@ async fn with_url(name: &'static str, memory_mib: u64) -> (Cluster, String) {
     (cluster, url)
 }
 
-/// Sends endless bodies on a new connection until one request is refused. The others stay until the
-/// result is dropped.
+/// Sends endless bodies on a new connection until one request is rejected. The others stay until
+/// the result is dropped.
 async fn flood(url: &str, content_type: &str, length: usize) -> impl Sized {
     let address = url.parse::<http::Uri>().unwrap();
     let address = address.authority().unwrap().as_str();
@@ -103,13 +103,13 @@ async fn unauthenticated_bodies_leave_half_of_the_memory_to_others() {
     }
 }
 
-/// The answers are held until the client reads them, or for two minutes.
+/// The responses are held until the client reads them, or for two minutes.
 #[tokio::test]
 async fn unread_unauthenticated_answers_leave_half_of_the_memory() {
     let (cluster, url) = with_url("open", 4).await;
     let mut untaken = Vec::new();
     for _ in 0..12 {
-        // The function answers with its event, which contains this body.
+        // The function responds with its event, which contains this body.
         let body = Full::new(Bytes::from(vec![b'x'; 300 << 10]));
         let request = http::Request::post(&url).header(CONTENT_TYPE, "text/plain");
         let mut client = without_window(&cluster).await;

@@ -1,5 +1,5 @@
-//! Tests of clients that do not read their answers or do not end their requests, and of the effects
-//! on other clients.
+//! Tests of clients that do not read their responses or do not finish their requests, and of the
+//! effects on other clients.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -20,7 +20,7 @@ use super::cluster::{Cluster, cluster_with};
 use super::worker::FakeWorker;
 use crate::options::Auth;
 
-/// Returns a client that reads only the head of an answer.
+/// Returns a client that reads only the head of a response.
 pub(super) async fn without_window(cluster: &Cluster) -> SendRequest<Full<Bytes>> {
     let stream = TcpStream::connect(cluster.gateway.addr).await.unwrap();
     let (client, connection) = http2::Builder::new(TokioExecutor::new())
@@ -61,7 +61,7 @@ async fn an_unread_code_download_delays_only_other_downloads() {
     drop(untaken);
 }
 
-/// The client alone can open its window, so an answer would wait for ever.
+/// Only the client can open its window, so a response would wait forever.
 #[tokio::test]
 async fn a_client_that_takes_nothing_of_its_answer_is_cut_off() {
     let worker = FakeWorker::new(1, 9, &[("echo", 1)]);
@@ -124,7 +124,7 @@ async fn a_request_without_a_body_needs_memory_too() {
     drop(untaken);
 }
 
-/// Returns a body that begins and never ends. For gRPC it consists of empty messages.
+/// Returns a body that starts and never ends. For gRPC it consists of empty messages.
 pub(super) fn unended(length: usize) -> BoxBody<Bytes, Infallible> {
     let begin = Frame::data(Bytes::from(vec![0; length]));
     BoxBody::new(StreamBody::new(
@@ -149,7 +149,7 @@ async fn bodies_that_do_not_end_leave_as_much_to_others_as_they_take() {
         "http://{}/2015-03-31/functions/echo/invocations",
         cluster.gateway.addr
     );
-    // These bodies take twice the memory that all requests share.
+    // These bodies use twice the memory that all requests share.
     let mut answers = FuturesUnordered::new();
     for _ in 0..40 {
         let request = http::Request::post(&url).body(unended(50 << 10)).unwrap();

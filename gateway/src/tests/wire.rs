@@ -99,8 +99,8 @@ async fn a_function_is_made_read_listed_and_deleted() {
     );
 }
 
-/// The first attempt succeeds and its answer is lost. The repetition has the same token and gets
-/// the same answer.
+/// The first attempt succeeds and its response is lost. The retry has the same token and gets the
+/// same response.
 #[tokio::test]
 async fn a_write_whose_answer_was_lost_succeeds() {
     let cluster = plain(&[]).await;
@@ -123,8 +123,8 @@ async fn a_write_whose_answer_was_lost_succeeds() {
     assert_eq!(deleted.status, 204);
 }
 
-/// Without tokens, a write that may have happened is not repeated, even if it is idempotent. A
-/// second deletion could delete a function that was made in the meantime.
+/// Without tokens, a write that may have happened is not retried, even if it is idempotent. A
+/// second deletion could delete a function that was created in the meantime.
 #[tokio::test]
 async fn without_tokens_a_write_whose_answer_was_lost_is_not_repeated() {
     let cluster = plain(&["f"]).await;
@@ -148,7 +148,7 @@ async fn update(cluster: &Cluster) -> Answer {
     cluster.send("PUT", path, r#"{"Timeout": 7}"#).await
 }
 
-/// The controller reports with certainty that it did not carry out the write.
+/// The controller reports with certainty that it did not execute the write.
 #[tokio::test]
 async fn a_write_that_a_controller_did_not_do_is_asked_again() {
     for takes_once in [true, false] {
@@ -163,8 +163,8 @@ async fn a_write_that_a_controller_did_not_do_is_asked_again() {
     }
 }
 
-/// A function made at another gateway is found before its update arrives. A missing function is
-/// looked up once and then remembered as missing.
+/// A function created at another gateway is found before its update arrives. A missing function is
+/// looked up once and then cached as missing.
 #[tokio::test]
 async fn functions_the_catalog_lacks_are_asked_for_once() {
     let cluster = cluster(&[], vec![FakeWorker::new(1, 9, &[("late", 1)])], Some(9)).await;
@@ -217,7 +217,7 @@ async fn dry_run(cluster: &Cluster, function: &str) -> Answer {
         .await
 }
 
-/// Another gateway made the function again, and the update has not arrived here.
+/// Another gateway recreated the function, and the update has not arrived here.
 #[tokio::test]
 async fn a_function_that_was_deleted_here_and_made_elsewhere_is_found() {
     let cluster = plain(&["f"]).await;
@@ -379,7 +379,7 @@ async fn unauthenticated_are_refused_before_their_body_is_read() {
     assert!(answer.starts_with("HTTP/1.1 403"), "{answer}");
 }
 
-/// Sends pieces and reads until the gateway closes. With `end` this side closes first.
+/// Sends chunks and reads until the gateway closes. With `end` this side closes first.
 async fn raw(cluster: &Cluster, pieces: &[&[u8]], end: bool) -> String {
     let mut stream = TcpStream::connect(cluster.gateway.addr).await.unwrap();
     for piece in pieces {
@@ -452,7 +452,7 @@ async fn a_flood_is_refused_at_the_door() {
     .await;
     let waiting = cluster.invoke("f", "1");
     let other = async {
-        // The first request has its place as soon as a sandbox is requested.
+        // The first request has its slot as soon as a sandbox is requested.
         while cluster.worker(0).seen.lock().unwrap().starts.is_empty() {
             tokio::task::yield_now().await;
         }

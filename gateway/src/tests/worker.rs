@@ -37,25 +37,25 @@ pub(crate) struct FakeWorker {
     pub(crate) permits: Mutex<u32>,
     /// The oldest version of functions that the worker still knows.
     pub(crate) generation: u64,
-    /// Whether the answers of StartSandboxes take effect.
+    /// Whether the responses to StartSandboxes take effect.
     pub(crate) starts_work: bool,
-    /// Whether starts begin but never end, as on a stalled disk.
+    /// Whether starts are initiated but never complete, as on a stalled disk.
     pub(crate) starts_hang: AtomicBool,
     /// Whether the worker reports that its disk stalls.
     disk_stalls: AtomicBool,
-    /// Whether the worker sends heartbeats and acknowledges invocations that it begins, as workers
+    /// Whether the worker sends heartbeats and acknowledges invocations that it starts, as workers
     /// do since this release.
     pub(crate) heartbeats: bool,
-    /// Whether gateways cannot reach the worker, while the leader still hears it.
+    /// Whether gateways cannot reach the worker, while the leader still hears from it.
     pub(crate) out_of_reach: bool,
-    /// Whether the worker sends and begins nothing for now, like a stopped process.
+    /// Whether the worker sends and starts nothing for now, like a stopped process.
     pub(crate) frozen: watch::Sender<bool>,
     pub(crate) seen: Mutex<Seen>,
     outs: Mutex<Vec<Sender>>,
     counts: Counts,
 }
 
-/// The numbers of the fake worker, by function.
+/// The fake worker's counters, by function.
 #[derive(Debug, Default)]
 struct Counts {
     /// The idle sandboxes.
@@ -68,12 +68,12 @@ struct Counts {
 
 type Sender = mpsc::Sender<Result<pb::WorkerFrame, Status>>;
 
-/// Adds to the number of a function.
+/// Adds to a function's counter.
 fn add<N: AddAssign + Default>(counts: &Mutex<HashMap<String, N>>, function: String, more: N) {
     *counts.lock().unwrap().entry(function).or_default() += more;
 }
 
-/// Returns the number of a function.
+/// Returns a function's counter.
 fn get<N: Copy + Default>(counts: &Mutex<HashMap<String, N>>, function: &str) -> N {
     let counts = counts.lock().unwrap();
     counts.get(function).copied().unwrap_or_default()

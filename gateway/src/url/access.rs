@@ -20,7 +20,7 @@ const INVOKE: &str = "lambda:InvokeFunction";
 /// only the principal `*` matches it.
 const ANONYMOUS: &str = "arn:aws:iam::anonymous:anonymous";
 
-/// The facts for the decision beside the URL and the caller.
+/// The authorization inputs other than the URL and the caller.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Rules<'a> {
     pub(crate) region: &'a str,
@@ -34,7 +34,7 @@ pub(crate) struct Rules<'a> {
 }
 
 /// Whether the caller may call the URL. `caller` is `None` for an unsigned request. An error means
-/// that the answer is not known yet.
+/// that the decision is not known yet.
 pub(crate) fn may_call(
     url: &Url,
     caller: Option<&Caller>,

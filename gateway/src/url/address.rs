@@ -1,14 +1,14 @@
-//! The recognition of a request's URL: by the host in AWS's form, or by the path where no domain
-//! leads to the gateway.
+//! Recognizes the function URL that a request is for: by the host in AWS's form, or by the path if
+//! no domain points to the gateway.
 
 use http::Uri;
 
-/// The beginning of the addresses without a domain of their own. No path of AWS begins with it.
+/// The path prefix of URLs without a domain of their own. No AWS path starts with it.
 pub(crate) use hearth_lambda::URL_PREFIX as PREFIX;
 /// The text after the id in a host.
 const LABEL: &str = "lambda-url.";
 
-/// A URL as a request names it.
+/// A function URL as a request names it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Address {
     /// The URL's id. This module does not know which URLs exist.
@@ -21,8 +21,8 @@ pub(crate) struct Address {
     pub(crate) path: String,
 }
 
-/// Returns the URL that a request is for, if any. `domain` is the end of the URLs' hosts. Empty:
-/// any end.
+/// Returns the URL that a request is for, if any. `domain` is the suffix of the URLs' hosts. Empty:
+/// any suffix.
 pub(crate) fn of(uri: &Uri, host: &str, region: &str, domain: &str) -> Option<Address> {
     let (name, port) = split_port(host);
     let path = uri.path();

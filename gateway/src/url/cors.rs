@@ -1,7 +1,7 @@
-//! The CORS headers of a URL with a CORS configuration. The URL itself answers preflights. "Lambda
-//! automatically adds the CORS headers to all responses through the function URL. [...] If there
-//! are conflicting headers, the configured CORS headers on the function URL take precedence."
-//! Recorded from AWS: the answer has the origin as it was sent, even if all origins are allowed,
+//! The CORS headers of a URL with a CORS configuration. The URL itself responds to preflights.
+//! "Lambda automatically adds the CORS headers to all responses through the function URL. [...] If
+//! there are conflicting headers, the configured CORS headers on the function URL take precedence."
+//! Recorded from AWS: the response has the origin as it was sent, even if all origins are allowed,
 //! and `Vary: Origin`. Source:
 //! <https://docs.aws.amazon.com/lambda/latest/dg/urls-configuration.html>
 
@@ -13,7 +13,7 @@ use http::header::{
 };
 use http::{HeaderMap, HeaderName, HeaderValue, Method};
 
-/// Returns the headers that answer a preflight, if the request is one.
+/// Returns the response headers for a preflight, if the request is one.
 pub(crate) fn preflight(cors: &Cors, method: &Method, asked: &HeaderMap) -> Option<HeaderMap> {
     let wanted = asked.get(ACCESS_CONTROL_REQUEST_METHOD)?;
     if method != Method::OPTIONS || !asked.contains_key(ORIGIN) {
@@ -33,7 +33,7 @@ pub(crate) fn preflight(cors: &Cors, method: &Method, asked: &HeaderMap) -> Opti
     Some(answer)
 }
 
-/// Replaces the function's CORS headers by those of the configuration.
+/// Replaces the function's CORS headers with the configured ones.
 pub(crate) fn apply(cors: &Cors, asked: &HeaderMap, answer: &mut HeaderMap) {
     if add_origin(cors, asked, answer) {
         let exposed = listed(cors.exposed.as_deref());
@@ -90,8 +90,8 @@ fn named_or_all(
     }
 }
 
-/// Returns the list as a header's value. Users may configure any text, and a list that cannot stand
-/// in a header is omitted.
+/// Returns the list as a header's value. Users may configure any text, and a list that is not a
+/// valid header value is omitted.
 fn listed(list: Option<&[String]>) -> Option<HeaderValue> {
     let list = list.filter(|list| !list.is_empty())?;
     HeaderValue::try_from(list.join(",")).ok()

@@ -26,7 +26,7 @@ pub(crate) struct Signer {
     pub(crate) access_key_id: String,
 }
 
-/// A request at a URL.
+/// A request to a function URL.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Asked<'a> {
     pub(crate) address: &'a Address,
@@ -171,9 +171,8 @@ fn iam(signer: &Signer) -> Iam<'_> {
     }
 }
 
-/// Returns all headers but the verified signature, with the headers that a proxy of AWS adds.
-/// Cookies are here as well as in their own member, because AWS's `lambdaurl` for Go reads them
-/// here.
+/// Returns all headers but the verified signature, with the headers that an AWS proxy adds. Cookies
+/// are here as well as in their own member, because AWS's `lambdaurl` for Go reads them here.
 fn headers<'a>(asked: &Asked<'a>) -> BTreeMap<&'a str, String> {
     let connection = Connection {
         domain: &asked.address.domain,

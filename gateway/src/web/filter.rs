@@ -121,8 +121,8 @@ pub(super) fn is_public(address: IpAddr) -> bool {
                 || is_test)
         }
         IpAddr::V6(address) => {
-            // Only 2000::/3 is given to the public internet. 2002::/16 contains IPv4 addresses of
-            // any kind.
+            // Only 2000::/3 is allocated to the public internet. 2002::/16 contains IPv4 addresses
+            // of any kind.
             let first = address.segments()[0];
             (0x2000..0x4000).contains(&first) && first != 0x2002
         }

@@ -15,7 +15,7 @@ use super::filter::is_public;
 use crate::app::App;
 
 const REFRESH_EVERY: Duration = Duration::from_secs(30);
-/// The longest wait for the controllers, and for one name.
+/// The timeout for the controllers, and for resolving one name.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 const LOOKUPS_AT_A_TIME: usize = 32;
 /// The default admin ports of controllers, gateways and workers. Nodes do not report theirs.

@@ -1,6 +1,6 @@
-//! The one HTTP client for URLs that tenants choose: integrations of APIs, token issuers,
-//! subscriptions and API destinations. `filter` decides about each address after name resolution,
-//! and `internal` finds the cluster's own ports. This module also relays requests to other gateways.
+//! The one HTTP client for URLs that tenants choose: API integrations, token issuers, subscriptions
+//! and API destinations. `filter` checks each address after name resolution, and `internal` finds
+//! the cluster's own ports. This module also relays requests to other gateways.
 
 mod filter;
 mod internal;
@@ -27,15 +27,15 @@ pub(crate) use self::filter::Network;
 use crate::app::App;
 use crate::options::Options;
 
-/// The largest response that is read: "Payload size: 10 MB", of API Gateway's quotas.
+/// The largest response that is read: "Payload size: 10 MB", from API Gateway's quotas.
 const RESPONSE_MAX_BYTES: usize = 10 << 20;
-/// The longest time for a whole response. No integration of an API takes longer.
+/// The timeout for a whole response. No API integration takes longer.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// The most connection pools that are kept.
+/// The maximum number of connection pools that are kept.
 const CLIENTS_MAX: usize = 16;
-/// The most requests at a time to the gateway's own functions and APIs. It ends the loop of an API that
-/// is its own integration.
+/// The maximum number of concurrent requests to the gateway's own functions and APIs. It breaks the
+/// loop of an API that is its own integration.
 const OWN_REQUESTS_MAX: usize = 256;
 /// The parts by which the URLs of functions and APIs are recognized.
 const APPLICATION_PATHS: [&str; 2] = ["/_aws/execute-api/", "/_hearth/url/"];
@@ -91,7 +91,7 @@ impl Web {
 
     /// Records the address by which other gateways reach this one, and the ports that it listens on.
     pub(crate) fn set_address(&self, address: String, ports: [SocketAddr; 2]) {
-        // The gateway listens at the same addresses from its start to its end.
+        // The gateway listens at the same addresses for its whole lifetime.
         let _ = self.own.set((address, ports));
     }
 
@@ -236,7 +236,7 @@ impl Web {
         self.relay(&own.to_string(), forwarded).await
     }
 
-    /// Rejects `host:port` names of another protocol than HTTP if one of their addresses is denied in
+    /// Rejects `host:port` names of a non-HTTP protocol if one of their addresses is denied in
     /// every network.
     pub(crate) async fn check_servers(&self, servers: Vec<String>) -> Result<(), Failure> {
         let addresses = internal::resolve(servers).await;

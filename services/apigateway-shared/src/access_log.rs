@@ -1,6 +1,6 @@
-//! Access logs: one line for each request, in the format of the stage. The lines wait in memory for
-//! a second, and then go to the stage's log group together. They are lost if the gateway dies in
-//! that second. Source:
+//! Access logs: one line for each request, in the format of the stage. Lines are buffered in memory
+//! for a second, and then sent to the stage's log group as a batch. They are lost if the gateway
+//! dies in that second. Source:
 //! <https://docs.aws.amazon.com/apigateway/latest/developerguide/set-up-logging.html>
 
 use std::collections::BTreeMap;
@@ -15,19 +15,20 @@ use tracing::warn;
 
 use crate::roles::assume_role;
 
-/// The time for which lines wait.
+/// How long lines are buffered.
 const GATHER: Duration = Duration::from_secs(1);
-/// The bytes of the lines that wait at a gateway. More lines are dropped and counted.
+/// The maximum bytes of buffered lines per gateway. Further lines are dropped and counted.
 const WAITING_MAX_BYTES: usize = 8 << 20;
-/// The bytes and lines of a request: "The maximum batch size is 1,048,576 bytes", "The maximum
-/// number of log events in a batch is 10,000".
+/// The maximum bytes and lines per request: "The maximum batch size is 1,048,576 bytes", "The
+/// maximum number of log events in a batch is 10,000".
 const BATCH_MAX: (usize, usize) = (512 << 10, 5_000);
-/// The bytes of a line. The limit is Hearth's own.
+/// The maximum size of a line, in bytes. The limit is Hearth's own.
 const LINE_MAX_BYTES: usize = 64 << 10;
-/// The bytes that a line needs beside its text, by estimate.
+/// The estimated overhead per line, in bytes.
 const LINE_OVERHEAD: usize = 64;
 
-/// The place of lines: the account, the log group, the stream, and the role that writes them.
+/// The destination of log lines: the account, the log group, the stream, and the role that writes
+/// them.
 type Place = (AccountId, String, String, Option<String>);
 /// The time of a line in milliseconds since 1970, and its text.
 type Line = (u64, String);
@@ -39,7 +40,7 @@ struct Waiting {
     dropped: u64,
 }
 
-/// The lines that wait at a gateway.
+/// The access log lines buffered at a gateway.
 #[derive(Debug, Default)]
 pub struct AccessLogs(Mutex<Waiting>);
 
@@ -81,7 +82,7 @@ impl AccessLogs {
         waiting.lines.entry(place).or_default().push(line);
     }
 
-    /// Sends all waiting lines to their log groups.
+    /// Sends all buffered lines to their log groups.
     pub async fn flush(&self, cx: &Context) {
         let Waiting { lines, dropped, .. } = std::mem::take(&mut *self.waiting());
         if dropped > 0 {
@@ -120,7 +121,7 @@ pub fn authorize_destination(cx: &Context, destination: &str) -> Result<(), Erro
     allowed.or_else(|_| cx.permissions.check("logs:CreateLogDelivery", "*"))
 }
 
-/// Sends the lines of this gateway as long as it runs.
+/// Periodically flushes this gateway's buffered lines.
 pub fn work(cx: Context) -> Working {
     Box::pin(async move {
         loop {
@@ -130,7 +131,7 @@ pub fn work(cx: Context) -> Working {
     })
 }
 
-/// Returns lines in batches of the size that a request may have.
+/// Splits lines into batches that fit in one request.
 fn batches(lines: Vec<Line>) -> Vec<Vec<LogEvent>> {
     let (mut all, mut bytes) = (Vec::new(), usize::MAX);
     for (at, text) in lines {
@@ -152,7 +153,7 @@ fn batches(lines: Vec<Line>) -> Vec<Vec<LogEvent>> {
     all
 }
 
-/// Writes lines to a stream, which is made if it is missing.
+/// Writes lines to a stream, which is created if it is missing.
 async fn put(
     cx: &Context,
     (account, group, stream, role): &Place,

@@ -5,16 +5,16 @@ use std::io;
 
 use flate2::{Compress, Compression, FlushCompress, Status};
 
-/// The room for output that one step adds, bytes.
+/// The output buffer grows by this many bytes per step.
 const STEP_BYTES: usize = 16 << 10;
 
 thread_local! {
-    /// A compressor has some hundred kilobytes of aligned memory, which glibc seldom uses a second
-    /// time. With a new compressor for each write, 500 new APIs left 25 to 50 MB behind.
+    /// A compressor has some hundred kilobytes of aligned memory, which glibc seldom reuses. With a
+    /// new compressor for each write, 500 new APIs left 25 to 50 MB behind.
     static COMPRESSOR: RefCell<Compress> = RefCell::new(Compress::new(Compression::default(), false));
 }
 
-/// Returns bytes in the format DEFLATE, without a header.
+/// Compresses bytes as raw DEFLATE, without a header.
 ///
 /// # Errors
 /// The compressor fails.

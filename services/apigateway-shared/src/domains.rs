@@ -21,7 +21,7 @@ pub enum DomainError {
 }
 
 /// Checks that the caller's account may store a domain as a document of `kind`. `name` is in lower
-/// case, and may begin with `*.`.
+/// case, and may start with `*.`.
 ///
 /// # Errors
 /// The account cannot have the domain.

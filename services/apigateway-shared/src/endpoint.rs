@@ -1,18 +1,18 @@
-//! Requests to the endpoints of integrations, and their answers.
+//! Requests to integration endpoints, and their responses.
 
 use bytes::Bytes;
 use http::HeaderMap;
 use http::header::{CONTENT_TYPE, HeaderValue};
 use serde_json::Value;
 
-/// A request to an endpoint.
+/// A request to an integration endpoint.
 #[derive(Debug)]
 pub struct Sent {
     /// The HTTP method.
     pub method: String,
-    /// The address without the parameters in `query`.
+    /// The URI without the parameters in `query`.
     pub uri: String,
-    /// The parameters of the query in their order.
+    /// The query parameters, in order.
     pub query: Vec<(String, String)>,
     /// The headers.
     pub headers: HeaderMap,
@@ -20,7 +20,7 @@ pub struct Sent {
     pub body: Bytes,
 }
 
-/// The answer of an endpoint.
+/// The response from an integration endpoint.
 #[derive(Debug, Default)]
 pub struct Received {
     /// The HTTP status.
@@ -29,12 +29,12 @@ pub struct Received {
     pub headers: HeaderMap,
     /// The body.
     pub body: Bytes,
-    /// The text that patterns are compared with, if it is not the status.
+    /// The text that selection patterns are matched against, if it is not the status.
     pub selected_by: Option<String>,
 }
 
 impl Received {
-    /// Makes an answer in JSON.
+    /// Builds a JSON response.
     pub fn json(status: u16, body: &Value) -> Self {
         let mut headers = HeaderMap::new();
         headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
@@ -46,7 +46,8 @@ impl Received {
         }
     }
 
-    /// Makes the answer of a function. The patterns are compared with the function's error.
+    /// Builds a response from a function's payload. Selection patterns are matched against the
+    /// function's error.
     pub fn of_function(payload: Bytes) -> Self {
         let answer: Value = hearth_core::json::from_slice(&payload).unwrap_or_default();
         let error = answer["errorMessage"].as_str().unwrap_or_default();
@@ -57,9 +58,9 @@ impl Received {
         }
     }
 
-    /// Makes the answer of a MOCK integration: the status that the request's template names. AWS
-    /// also reads `{statusCode: 200}`, which is no JSON and which the CDK writes. `None`: the
-    /// template names no status.
+    /// Builds the response of a MOCK integration, with the status from the request template. AWS
+    /// also accepts `{statusCode: 200}`, which the CDK writes although it is not valid JSON.
+    /// Returns `None` if the template has no status.
     pub fn mock(body: &[u8]) -> Option<Self> {
         let text = String::from_utf8_lossy(body);
         let status = match hearth_core::json::from_str::<Value>(&text) {

@@ -8,7 +8,7 @@ use hearth_kit::{Context, Failure, Invocation, Invoked};
 use crate::endpoint::{Received, Sent};
 use crate::roles::PRINCIPAL;
 
-/// Returns the ARN of the function in the address of an integration:
+/// Returns the function ARN in an integration URI:
 /// `arn:aws:apigateway:REGION:lambda:path/2015-03-31/functions/ARN/invocations`.
 pub fn function_of(uri: &str) -> Option<&str> {
     let (_, rest) = uri.split_once(":lambda:path/")?;
@@ -19,7 +19,7 @@ pub fn function_of(uri: &str) -> Option<&str> {
     Some(rest.strip_suffix("/invocations").unwrap_or(rest))
 }
 
-/// The header of an integration request with the tenant of a function.
+/// The integration request header that carries the function's tenant ID.
 pub const TENANT_HEADER: &str = "x-amz-tenant-id";
 
 /// The function behind an integration or an authorizer.

@@ -18,30 +18,30 @@ use time::macros::format_description;
 
 /// "API Gateway can cache the public key for two hours."
 const KEYS_MS: u64 = 2 * 3_600_000;
-/// The shortest time between two readings of an issuer's keys. The limit is Hearth's own: a client
-/// with invented keys must not cause a request to the issuer each time, and not every request may
-/// wait for an issuer that does not answer.
+/// The minimum interval between two fetches of an issuer's keys. The limit is Hearth's own: a
+/// client with made-up keys must not trigger a request to the issuer each time, and an unresponsive
+/// issuer must not delay every request.
 const AGAIN_MS: u64 = 30_000;
 
-/// The seconds by which the clock of an issuer may be ahead. Other gateways are issuers, too. The
-/// limit is Hearth's own.
+/// How far an issuer's clock may be ahead, in seconds. Other gateways are issuers, too. The limit
+/// is Hearth's own.
 const AHEAD_S: f64 = 60.0;
 
-/// The highest number of issuers with kept keys. The limit is Hearth's own.
+/// The maximum number of issuers with cached keys. The limit is Hearth's own.
 const ISSUERS_MAX: usize = 1_000;
 
-/// The keys of issuers.
+/// A cache of signing keys, by issuer.
 #[derive(Debug, Default)]
 pub struct Keys(Mutex<HashMap<String, Kept>>);
 
-/// The keys of an issuer. Times are milliseconds since 1970.
+/// The cached keys of an issuer. Times are milliseconds since 1970.
 #[derive(Clone, Debug, Default)]
 struct Kept {
-    /// The time of the last attempt to read the keys.
+    /// The time of the last attempt to fetch the keys.
     tried_ms: u64,
-    /// The time at which these keys were read.
+    /// When these keys were fetched.
     read_ms: u64,
-    /// The keys, if they could be read before.
+    /// The keys, if a fetch has ever succeeded.
     keys: Option<Arc<JwkSet>>,
 }
 
@@ -60,12 +60,12 @@ impl Keys {
     }
 }
 
-/// The reason why a token is refused.
+/// The reason why a token is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Refused {
     /// The text describes the reason in `WWW-Authenticate`.
     Invalid(&'static str),
-    /// The token has ended. REST APIs have a text of their own for it.
+    /// The token has expired. REST APIs have a separate message for this.
     Expired,
     /// The token lacks the scopes of the route.
     Scope,
@@ -74,15 +74,15 @@ pub enum Refused {
 /// The issuer and the audience of an authorizer, and the scopes of a route.
 #[derive(Clone, Copy, Debug)]
 pub struct Wanted<'a> {
-    /// The issuer, as the claim `iss` names it.
+    /// The expected value of the `iss` claim.
     pub issuer: &'a str,
-    /// The values of which the claim `aud` needs one. Empty: any value is valid.
+    /// The `aud` claim must contain one of these values. If empty, any value is valid.
     pub audience: &'a [String],
-    /// The scopes of which the token needs one. Empty: none is needed.
+    /// The token must have one of these scopes. If empty, none is required.
     pub scopes: &'a [String],
 }
 
-/// Returns the claims of a token.
+/// Validates a token and returns its claims.
 ///
 /// # Errors
 /// The token is not valid for this issuer, audience and scopes.
@@ -107,7 +107,7 @@ pub async fn check(
         .find(id)
         .and_then(|key| DecodingKey::from_jwk(key).ok());
     let key = key.ok_or(Refused::Invalid("the token has an unknown key"))?;
-    // The library reads a clock of its own, so `claims` checks the times.
+    // The library uses its own clock, so `claims` checks the times.
     let mut validation = Validation::new(header.alg);
     validation.validate_exp = false;
     validation.validate_aud = false;
@@ -118,14 +118,14 @@ pub async fn check(
     Ok(read.claims)
 }
 
-/// Returns the issuer that a token names. Nothing of the token is checked yet.
+/// Returns a token's issuer without validating the token.
 pub fn issuer(token: &str) -> Option<String> {
     let payload = URL_SAFE_NO_PAD.decode(token.split('.').nth(1)?).ok()?;
     let claims: Value = hearth_core::json::from_slice(&payload).ok()?;
     claims.get("iss")?.as_str().map(str::to_owned)
 }
 
-/// Returns the keys of an issuer. They are read anew after two hours, or for an unknown key.
+/// Returns the keys of an issuer. They are fetched again after two hours, or for an unknown key.
 async fn keys(cx: &Context, kept: &Keys, issuer: &str, id: &str) -> Option<Arc<JwkSet>> {
     let now_ms = cx.platform.unix_ms();
     let known = kept.of(issuer);
@@ -180,7 +180,7 @@ async fn read(cx: &Context, uri: &str) -> Option<Value> {
         .filter(|_| is_read)
 }
 
-/// Returns the texts of a claim that is a text or a list. Scopes are separated by spaces.
+/// Returns the values of a claim that is a string or a list. Scopes are separated by spaces.
 fn listed(claim: Option<&Value>) -> Vec<&str> {
     match claim {
         Some(Value::String(text)) => vec![text],
@@ -224,13 +224,13 @@ fn claims(claims: &Map<String, Value>, wanted: Wanted<'_>, now_ms: u64) -> Resul
     if is_let { Ok(()) } else { Err(Refused::Scope) }
 }
 
-/// Returns the claims as the events of HTTP APIs have them: each is a text, and a list is `[a b]`.
+/// Formats claims for HTTP API events: each is a string, and a list is `[a b]`.
 pub fn of_http(claims: Map<String, Value>) -> Map<String, Value> {
     shown(claims, |list| format!("[{}]", list.join(" ")))
 }
 
-/// Returns the claims as the events of REST APIs have them: a list is `a,b`, and the times of the
-/// token are written as Java writes them: `Fri Jun 02 17:09:43 UTC 2017`.
+/// Formats claims for REST API events: a list is `a,b`, and timestamps use Java's format: `Fri Jun
+/// 02 17:09:43 UTC 2017`.
 pub fn of_rest(claims: Map<String, Value>) -> Map<String, Value> {
     let format = format_description!(
         "[weekday repr:short] [month repr:short] [day] [hour]:[minute]:[second] UTC [year]"
@@ -277,7 +277,7 @@ mod tests {
     fn an_issuer_is_asked_rarely_whether_or_not_it_answers() {
         let asked = Arc::new(AtomicU32::new(0));
         let counted = Arc::clone(&asked);
-        // The issuer answers the second attempt alone.
+        // The issuer responds only to the second attempt.
         let issuer = move |_: &str, request: Request<Bytes>| {
             let is_discovery = request.uri().path().ends_with("configuration");
             let attempt = counted.fetch_add(u32::from(is_discovery), Relaxed) + 1;

@@ -1,14 +1,13 @@
 //! The parts that REST, HTTP and WebSocket APIs share.
 //!
 //! - [`vtl`]: mapping templates. [`mapping`]: parameter mappings.
-//! - [`endpoint`]: requests to the endpoints of integrations, and their answers. [`services`] has
-//!   the actions of AWS services, [`web`] the web servers, and [`functions`] the functions.
+//! - [`endpoint`]: requests to integration endpoints, and their responses. [`services`] has the
+//!   actions of AWS services, [`web`] the web servers, and [`functions`] the functions.
 //! - [`roles`]: `iam:PassRole`, and the contexts of roles. [`authorization`]: clients' requests as
 //!   policies see them. [`domains`]: the names of custom domains.
 //! - [`openapi`]: the extensions that documents of both versions have.
-//! - [`jwt`]: the tokens of clients. [`deflate`]: the compression of stored definitions.
-//! - [`access_log`]: the lines of access logs, on their way to log groups. [`metrics`]: the values of
-//!   CloudWatch.
+//! - [`jwt`]: client tokens. [`deflate`]: the compression of stored definitions.
+//! - [`access_log`]: delivery of access logs to log groups. [`metrics`]: CloudWatch metrics.
 
 pub mod access_log;
 pub mod authorization;

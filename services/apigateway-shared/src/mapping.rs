@@ -7,10 +7,10 @@ use serde_json::{Map, Value};
 
 use crate::vtl::{Request, Template};
 
-/// The most bytes of the body that all mappings of an integration or a response read together.
+/// The maximum body bytes that all mappings of an integration or a response read together.
 const BODY_READS_MAX_BYTES: usize = 10 << 20;
 
-/// The place of a parameter in a request or a response.
+/// The location of a parameter in a request or a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Place {
     Header,
@@ -21,7 +21,7 @@ pub enum Place {
 /// One parameter mapping.
 #[derive(Debug)]
 pub struct Mapping {
-    /// The place of the new parameter.
+    /// The location of the new parameter.
     pub place: Place,
     /// The name of the new parameter.
     pub name: String,
@@ -33,13 +33,13 @@ pub struct Mapping {
 /// The origin of a value.
 #[derive(Debug)]
 enum Source {
-    /// A text in the mapping itself: `'text'`.
+    /// A literal in the mapping itself: `'text'`.
     Static(String),
     /// A member of `$context`, by its path.
     Context(String),
     StageVariable(String),
     Path(String),
-    /// The name, and whether all values count.
+    /// The name, and whether all values are used.
     Query(String, bool),
     Header(String, bool),
     Body,
@@ -50,9 +50,9 @@ enum Source {
 /// The data that mappings read.
 #[derive(Clone, Copy, Debug)]
 pub struct Given<'a> {
-    /// The values of the path's parameters.
+    /// The path parameter values.
     pub path: &'a Map<String, Value>,
-    /// The parameters of the query in their order.
+    /// The query parameters, in order.
     pub query: &'a [(String, String)],
     /// The headers.
     pub headers: &'a HeaderMap,
@@ -65,7 +65,7 @@ pub struct Given<'a> {
 }
 
 impl Mapping {
-    /// Reads the mappings of an integration or of a response. Those without a meaning are left out.
+    /// Parses the mappings of an integration or a response. Invalid ones are skipped.
     pub fn all(shown: Option<&Map<String, Value>>) -> Vec<Self> {
         let shown = shown.into_iter().flatten();
         let all = shown.filter_map(|(to, from)| Self::new(to, from.as_str()?));
@@ -173,7 +173,7 @@ impl Source {
         if let Some(name) = text.strip_prefix("stageVariables.") {
             return Some(Self::StageVariable(name.to_owned()));
         }
-        // Those of WebSocket APIs begin with `route`.
+        // In WebSocket APIs, sources start with `route`.
         let begins = ["method.request.", "route.request.", "integration.response."];
         let rest = begins.iter().find_map(|begin| text.strip_prefix(begin))?;
         let (place, name) = rest.split_once('.').unwrap_or((rest, ""));
@@ -202,7 +202,7 @@ fn scalar(value: &Value) -> Option<String> {
     }
 }
 
-/// The longest setting after its variables are replaced. Each variable may be long, and may be
+/// The maximum size of a setting after variable expansion. Each variable may be long, and may be
 /// repeated thousands of times.
 pub const EXPANDED_MAX_BYTES: usize = 256 << 10;
 

@@ -6,10 +6,10 @@ use std::time::Duration;
 use hearth_kit::{Context, Counted};
 use http::StatusCode;
 
-/// A request at an API that has ended.
+/// A completed request to an API.
 #[derive(Clone, Copy, Debug)]
 pub struct Ended<'a> {
-    /// The dimension with the API: `ApiName` of a REST API, `ApiId` of an HTTP API.
+    /// The dimension that identifies the API: `ApiName` of a REST API, `ApiId` of an HTTP API.
     pub api: (&'a str, &'a str),
     /// The name of the stage.
     pub stage: &'a str,
@@ -20,7 +20,7 @@ pub struct Ended<'a> {
 }
 
 impl Ended<'_> {
-    /// Counts the request for the API's account.
+    /// Records the request's metrics in the API's account.
     pub fn count(self, cx: &Context) {
         let dimensions = [self.api, ("Stage", self.stage)];
         let counted = Counted {

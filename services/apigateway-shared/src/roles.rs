@@ -24,7 +24,7 @@ const ROLE_MEMBERS: [&str; 4] = [
     "CredentialsArn",
     "AuthorizerCredentialsArn",
 ];
-/// The members without an effect on the request that is sent with the role. All other members are
+/// The members that do not affect the request that is sent with the role. All other members are
 /// part of the target. Case is ignored, because the two versions differ in it.
 const UNRELATED_MEMBERS: [&str; 8] = [
     "authorizerResultTtlInSeconds",

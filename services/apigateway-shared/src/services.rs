@@ -1,5 +1,5 @@
-//! The actions of AWS services behind integrations (`AWS`). Their addresses name the service and
-//! its operation: `arn:aws:apigateway:REGION:SERVICE:action/OPERATION` or `...:SERVICE:path/PATH`.
+//! The actions of AWS services behind integrations (`AWS`). Their URIs specify the service and its
+//! operation: `arn:aws:apigateway:REGION:SERVICE:action/OPERATION` or `...:SERVICE:path/PATH`.
 //! <https://docs.aws.amazon.com/apigateway/latest/developerguide/integration-request-basic-setup.html>
 
 use std::collections::BTreeMap;
@@ -17,17 +17,17 @@ use serde_json::{Map, Value, json};
 use crate::endpoint::{Received, Sent};
 
 const FORM: &str = "application/x-www-form-urlencoded";
-/// The characters that queries have as they are.
+/// The characters left unescaped in queries.
 const QUERY: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'-')
     .remove(b'.')
     .remove(b'_')
     .remove(b'~');
-/// The characters that paths have as they are. Parts of the client's path are escaped already.
+/// The characters left unescaped in paths. Parts of the client's path are escaped already.
 const PATH: &AsciiSet = &QUERY.remove(b'/').remove(b'%');
 
-/// Has a service answer a request. `cx` is the context of the integration's role. `None`: the
-/// address names no service.
+/// Sends a request to an AWS service. `cx` is the context of the integration's role. Returns `None`
+/// if the URI names no service.
 pub async fn ask(cx: &Context, sent: &Sent) -> Option<Received> {
     // "arn:aws:apigateway:{region}:{subdomain.service|service}:path|action/{service_api}".
     let arn = Arn::parse(&sent.uri)?;
@@ -42,7 +42,7 @@ pub async fn ask(cx: &Context, sent: &Sent) -> Option<Received> {
     }))
 }
 
-/// Calls an operation. The address names it, or the header `X-Amz-Target`, or a form.
+/// Calls the operation named by the URI, the `X-Amz-Target` header, or a form.
 async fn operation(
     cx: &Context,
     service: &str,
@@ -83,7 +83,7 @@ async fn operation(
     let output = cx.call(service, name, input.into()).await?;
     Ok(match is_json {
         true => Received::json(200, &output.into()),
-        // Services with forms answer so to clients that accept JSON.
+        // This is how form-based services respond to clients that accept JSON.
         false => Received::json(
             200,
             &json!({
@@ -96,7 +96,7 @@ async fn operation(
     })
 }
 
-/// Returns the members in the fields of a form.
+/// Converts form fields to input members.
 fn members(
     cx: &Context,
     service: &str,
@@ -117,7 +117,7 @@ fn members(
         match *parts {
             ["Action" | "Version"] => {}
             [field] => {
-                // The numbers of a queue's operations are texts in forms.
+                // Forms carry the numeric parameters of queue operations as strings.
                 let is_number = field.ends_with("Seconds")
                     || field.ends_with("Timeout")
                     || field.starts_with("Max");
@@ -157,14 +157,14 @@ pub fn pairs(query: &str) -> Vec<(String, String)> {
         .collect()
 }
 
-/// Returns the text of a query or a form.
+/// Encodes pairs as a query string or a form body.
 pub fn encoded<'a>(pairs: impl Iterator<Item = (&'a String, &'a String)>) -> String {
     let text = |text: &'a String| utf8_percent_encode(text, QUERY);
     let pairs = pairs.map(|(name, value)| format!("{}={}", text(name), text(value)));
     pairs.collect::<Vec<_>>().join("&")
 }
 
-/// Sends a request to S3, if the role may.
+/// Sends a request to S3, if the role is allowed to.
 async fn object(cx: &Context, path: &str, sent: &Sent) -> Result<Received, Failure> {
     let (bucket, key) = path.split_once('/').unwrap_or((path, ""));
     let action = match (sent.method.as_str(), key) {
@@ -182,7 +182,7 @@ async fn object(cx: &Context, path: &str, sent: &Sent) -> Result<Received, Failu
         .check(action, &format!("arn:aws:s3:::{name}"))?;
     let query = encoded(sent.query.iter().map(|(name, value)| (name, value)));
     let mark = if query.is_empty() { "" } else { "?" };
-    // Parameters from headers and queries are plain texts, such as a key with `?` or `#`.
+    // Parameters from headers and queries are unescaped strings, such as a key with `?` or `#`.
     let address = utf8_percent_encode(path, PATH);
     let mut request = Request::builder()
         .method(sent.method.as_str())

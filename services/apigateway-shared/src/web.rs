@@ -8,10 +8,11 @@ use http::header::{ACCEPT, HeaderMap, HeaderValue, USER_AGENT};
 use crate::endpoint::{Received, Sent};
 use crate::services::encoded;
 
-/// Has a server answer a mapped request. `trace` is the client's header `X-Amzn-Trace-Id`.
+/// Sends a mapped request to a web server. `trace` is the client's `X-Amzn-Trace-Id` header.
 ///
 /// # Errors
-/// The status 500 stands for an invalid address. With any other one the server did not answer.
+/// Status 500 means that the URL is invalid. Any other status means that the server did not
+/// respond.
 pub async fn ask(
     cx: &Context,
     (api, trace): (&str, Option<&HeaderValue>),

@@ -68,7 +68,7 @@ pub(crate) fn tags<'a>(cx: &'a Context, arn: Arn<'a>) -> TagsFuture<'a> {
             ["restapis", api, ..] => cx.tags::<RestApi>(api).await,
             ["apikeys", key] => cx.tags::<ApiKey>(key).await,
             ["usageplans", plan, ..] => cx.tags::<UsagePlan>(plan).await,
-            // The other version of API Gateway answers for the remaining paths and domains.
+            // The other version of API Gateway handles the remaining paths and domains.
             ["domainnames", name, ..] => Ok(cx.get::<Domain>(name).await?.map(|found| found.tags)),
             _ => Ok(None),
         }

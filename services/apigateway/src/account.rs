@@ -1,4 +1,4 @@
-//! The settings of an account, and the tags of all things that have some.
+//! Account settings, and the tags of all taggable resources.
 
 use std::collections::BTreeMap;
 
@@ -49,7 +49,7 @@ pub(crate) async fn update_account(
     let found = cx.get::<Account>(ACCOUNT).await?;
     let mut account = found.map_or_else(fresh, |found| found.value.0);
     let old_role = role_of(&account);
-    // Accounts have usage plans already, which clients of old versions ask for.
+    // Usage plans are always enabled, but old clients still request them.
     let patches: Vec<_> = patches
         .into_iter()
         .filter(|patch| !patches::is_whole(patch, "features"))

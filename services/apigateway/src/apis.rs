@@ -19,13 +19,13 @@ use crate::model::{
 use crate::packed;
 use crate::patches::{self, Field, Kind, Patch, field};
 
-/// Most APIs of an account: "Regional APIs 600, Edge-optimized APIs 120, Private APIs 600".
-/// <https://docs.aws.amazon.com/apigateway/latest/developerguide/limits.html>
+/// The maximum number of APIs per account: "Regional APIs 600, Edge-optimized APIs 120, Private
+/// APIs 600". <https://docs.aws.amazon.com/apigateway/latest/developerguide/limits.html>
 const APIS_MAX: u32 = 1_320;
-/// The largest body that stays uncompressed, at most.
+/// The upper limit of the size threshold for compression.
 const COMPRESSION_MAX_BYTES: i64 = 10_485_760;
 
-/// The members of an API that clients give as they are shown.
+/// The API members that are returned exactly as the client set them.
 const GIVEN: &[&str] = &[
     "name",
     "description",
@@ -133,8 +133,8 @@ pub(crate) async fn create(
     Err(too_many_writers())
 }
 
-/// Returns an API as AWS shows it. The quotes of its policy have backslashes, which clients such as
-/// Terraform remove.
+/// Returns an API in AWS's response format. The quotes of its policy are escaped with backslashes,
+/// which clients such as Terraform remove.
 pub(crate) fn shown(api: &Entity) -> Entity {
     let mut shown = api.clone();
     if let Some(policy) = api.text("policy") {
@@ -144,7 +144,7 @@ pub(crate) fn shown(api: &Entity) -> Entity {
     shown
 }
 
-/// Returns the endpoint configuration that a client asks for, with its defaults.
+/// Returns the endpoint configuration requested by a client, with its defaults.
 pub(crate) fn endpoint_of(asked: Option<&Map<String, Value>>) -> Result<Value, Error> {
     let mut endpoint = asked.cloned().unwrap_or_default();
     let types = endpoint.get("types").and_then(Value::as_array);
@@ -189,7 +189,7 @@ pub(crate) fn checked_policy(cx: &Context, id: &str, policy: &str) -> Result<Val
     Ok(policy.into())
 }
 
-/// Checks the settings of an API, and removes what AWS does not show.
+/// Checks the settings of an API, and removes what AWS does not return.
 pub(crate) fn check(api: &mut Entity) -> Result<(), Error> {
     let size = api.get("minimumCompressionSize").map(Value::as_i64);
     if size

@@ -1,4 +1,4 @@
-//! Authorizers: the functions and user pools that decide about the requests of methods.
+//! Authorizers: the functions and user pools that authorize method requests.
 
 use hearth_kit::{Context, Error, Sent};
 use serde_json::{Value, json};
@@ -24,7 +24,7 @@ const FIELDS: &[Field] = &[
     field("type", Kind::Text),
 ];
 
-/// The longest life of a decision: "The maximum value is 3600, or 1 hour."
+/// The maximum cache TTL of an authorization result: "The maximum value is 3600, or 1 hour."
 const TTL_MAX_S: i64 = 3_600;
 /// "The default value is 300."
 const TTL_S: i64 = 300;
@@ -63,7 +63,7 @@ pub(crate) async fn create_authorizer(
     .await
 }
 
-/// Adds what a client left out.
+/// Fills in defaults for what the client omitted.
 pub(crate) fn complete(authorizer: &mut Entity, id: &str) {
     authorizer.set("id", id);
     let is_pool = authorizer.text("type") == Some("COGNITO_USER_POOLS");
@@ -146,7 +146,7 @@ pub(crate) async fn update_authorizer(
         let authorizer = api.definition.authorizers.get_mut(&id);
         let authorizer = authorizer.ok_or_else(|| no_authorizer(cx, &id))?;
         for patch in &patches {
-            // The list of user pools is given as a whole, too.
+            // The list of user pools can also be replaced as a whole.
             if patches::is_whole(patch, "providerARNs") {
                 let arns = patch.value.unwrap_or_default().split(',');
                 let arns: Vec<&str> = arns.map(str::trim).collect();

@@ -38,13 +38,13 @@ pub(crate) struct Definition {
     pub(crate) documentation_versions: BTreeMap<String, Entity>,
 }
 
-/// A resource: one part of a path, and the methods there.
+/// A resource: one path segment and its methods.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Resource {
-    /// The id of the resource above, unless this is the root.
+    /// The id of the parent resource, unless this is the root.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) parent: Option<String>,
-    /// The part of the path. The root has none.
+    /// The path segment. The root has none.
     #[serde(default)]
     pub(crate) part: String,
     /// The methods by name, with their responses and integrations.
@@ -52,8 +52,8 @@ pub(crate) struct Resource {
     pub(crate) methods: BTreeMap<String, Entity>,
 }
 
-/// The deepest path. It bounds the work for a definition in which resources are their own parents,
-/// which no operation makes.
+/// The maximum path depth. It bounds the work if the resources form a cycle, which no operation
+/// creates.
 const DEPTH_MAX: usize = 200;
 
 impl Definition {
@@ -105,7 +105,7 @@ impl Definition {
         format!("/{}", parts.join("/"))
     }
 
-    /// Returns the ids of the resources directly below another one.
+    /// Returns the ids of a resource's direct children.
     pub(crate) fn children<'a>(&'a self, id: &'a str) -> impl Iterator<Item = &'a str> {
         let is_child = move |resource: &Resource| resource.parent.as_deref() == Some(id);
         let all = self.resources.iter();
@@ -113,7 +113,7 @@ impl Definition {
             .map(|(id, _)| id.as_str())
     }
 
-    /// Returns the ids of a resource and of all below it.
+    /// Returns the ids of a resource and of all its descendants.
     pub(crate) fn tree(&self, id: &str) -> BTreeSet<String> {
         let mut tree = BTreeSet::from([id.to_owned()]);
         let mut open = vec![id.to_owned()];
@@ -152,7 +152,7 @@ impl Definition {
     }
 }
 
-/// An API that was read.
+/// An API loaded from the store.
 #[derive(Debug)]
 pub(crate) struct Api {
     /// The document.
@@ -161,12 +161,12 @@ pub(crate) struct Api {
     pub(crate) definition: Definition,
 }
 
-/// The number of times that an API is read while writers replace it.
+/// The maximum attempts to read an API while writers keep replacing it.
 const READS: usize = 10;
-/// The longest wait of a writer that was too slow, in the first round. Tools such as CloudFormation
-/// make many parts of an API at the same time.
+/// The maximum backoff after the first write conflict. Tools such as CloudFormation create many
+/// parts of an API concurrently.
 const PAUSE_MS: u64 = 10;
-/// The number of times that a change is tried.
+/// The maximum attempts to apply a change.
 const ATTEMPTS: u64 = 30;
 
 impl Api {
@@ -205,11 +205,11 @@ impl Api {
     }
 }
 
-/// The function that makes the answer about an API that does not exist.
+/// A function that builds the error for a nonexistent API.
 pub(crate) type Missing = fn(&Context, &str) -> Error;
 
-/// Changes an API in one transaction. `change` decides, and runs again if another writer was
-/// faster.
+/// Updates an API in one transaction. `change` computes the update, and runs again after a write
+/// conflict.
 pub(crate) async fn change<R>(
     cx: &Context,
     id: &str,

@@ -18,7 +18,7 @@ use crate::patches::{self, Field, Kind, field};
 use crate::snapshot::Snapshot;
 use crate::stages;
 
-/// Most deployments of an API. The limit is Hearth's own.
+/// The maximum number of deployments per API. The limit is Hearth's own.
 const DEPLOYMENTS_MAX: u32 = 1_000;
 
 const FIELDS: &[Field] = &[field("description", Kind::Text)];
@@ -76,7 +76,7 @@ fn check(definition: &Definition) -> Result<(), Error> {
     }
 }
 
-/// Makes a stage serve a new deployment, if the client names a stage.
+/// Points a stage at a new deployment, if the client specifies a stage.
 async fn stage(
     cx: &Context,
     plan: &mut Plan,
@@ -220,7 +220,7 @@ pub(crate) async fn delete_deployment(
         let mut is_served = false;
         cx.each::<Stage>(&format!("{api}/"), |stage| {
             is_served |= stages::deployments(&stage.value.0).any(|served| served == id);
-            // The deployment must not be served by one of them a moment later.
+            // Ensures that none of these stages switches to the deployment concurrently.
             plan.unchanged(&stage);
         })
         .await?;

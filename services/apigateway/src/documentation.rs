@@ -67,7 +67,7 @@ pub(crate) async fn get_documentation_parts(
             };
             is("type", &input.type_) && is("path", &input.path) && is("name", &input.name_query)
         });
-    // The order is that of the places.
+    // Sorted by location.
     let parts = parts.map(|(id, part)| {
         let of = |member: &str| {
             part["location"][member]
@@ -138,8 +138,8 @@ pub(crate) async fn import_documentation_parts(
     .await
 }
 
-/// Adds the documentation parts of an OpenAPI document, and returns their ids. `path` is that of parts
-/// about a path which name none.
+/// Adds the documentation parts of an OpenAPI document, and returns their ids. `path` is the
+/// default for path-related parts that specify none.
 pub(crate) fn import(
     cx: &Context,
     definition: &mut Definition,

@@ -1,4 +1,4 @@
-//! Versions of an API's documentation, which stages name.
+//! Versions of an API's documentation, which stages refer to.
 
 use hearth_kit::{Context, Error};
 use serde_json::json;

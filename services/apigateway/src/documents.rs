@@ -1,4 +1,4 @@
-//! The stored documents, and the views that gateways have of them.
+//! The stored documents, and the gateways' views of them.
 //!
 //! An API is one document with its settings, and one large value with its definition. A deployment
 //! is a document and a copy of both. A request is served from the copy.
@@ -9,10 +9,10 @@ use serde::{Deserialize, Serialize};
 use crate::entity::Entity;
 use crate::packed::{Packed, Part};
 
-/// A REST API. Its document has the API's id, and its tags.
+/// A REST API. Its document is named by the API's id and holds its tags.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct RestApi {
-    /// The settings, as AWS shows them.
+    /// The settings, as AWS returns them.
     pub(crate) api: Entity,
     /// The resources, the models and all other parts of the API.
     pub(crate) definition: Packed,
@@ -57,9 +57,9 @@ impl Watched for Part {
 /// A deployment. Its document is `API/DEPLOYMENT`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Deployment {
-    /// The deployment, as AWS shows it.
+    /// The deployment, as AWS returns it.
     pub(crate) deployment: Entity,
-    /// The API as it was then.
+    /// The API at the time of the deployment.
     pub(crate) snapshot: Packed,
 }
 
@@ -67,7 +67,8 @@ impl Stored for Deployment {
     const KIND: &'static str = "apigateway/deployment";
 }
 
-/// Makes a stored type that is a thing as AWS shows it, and that gateways watch in the same form.
+/// Defines a stored type that wraps an entity in AWS's response format. Gateways watch it in the
+/// same form.
 macro_rules! stored {
     ($($(#[$doc:meta])* $name:ident = $kind:literal;)+) => {$(
         $(#[$doc])*
@@ -90,11 +91,11 @@ macro_rules! stored {
 }
 
 stored! {
-    /// An API key. Its document has the key's id, and its secret part is the key itself.
+    /// An API key. Its document is named by the key's id, and its secret part is the key itself.
     ApiKey = "apigateway/key";
-    /// The id of the API key with a value. Its document has the SHA-256 of the value.
+    /// Maps an API key's value to its id. The document is named by the SHA-256 of the value.
     KeyValue = "apigateway/key-value";
-    /// A usage plan. Its document has the plan's id.
+    /// A usage plan. Its document is named by the plan's id.
     UsagePlan = "apigateway/plan";
     /// An API key of a usage plan. Its document is `KEY/PLAN`.
     PlanKey = "apigateway/plan-key";
@@ -124,7 +125,7 @@ impl Watched for Stage {
     }
 }
 
-/// A custom domain name. Its document has the name.
+/// A custom domain name. Its document is named by the domain.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(transparent)]
 pub(crate) struct Domain(pub(crate) Entity);

@@ -1,5 +1,5 @@
 //! Custom domain names, and the APIs at their paths. The owner of a domain points its DNS at the
-//! gateways, and what ends TLS in front of them has the certificate.
+//! gateways, and the proxy that terminates TLS in front of them has the certificate.
 
 use std::collections::BTreeMap;
 
@@ -92,7 +92,7 @@ fn check_routing_mode(domain: &Entity) -> Result<(), Error> {
     }
 }
 
-/// Returns a new domain as AWS shows it.
+/// Builds a new domain in AWS's response format.
 fn described(cx: &Context, name: &str, members: Map<String, Value>) -> Result<Entity, Error> {
     let endpoint = members.get("endpointConfiguration");
     let endpoint = endpoint_of(endpoint.and_then(Value::as_object))?;
@@ -119,7 +119,7 @@ fn described(cx: &Context, name: &str, members: Map<String, Value>) -> Result<En
     domain.set("domainNameArn", arn(cx, name));
     domain.set("domainNameStatus", "AVAILABLE");
     domain.set("endpointConfiguration", endpoint);
-    // The zones are those of AWS: CloudFront has one, and API Gateway one for each region.
+    // These are AWS's hosted zones: CloudFront has one, and API Gateway one for each region.
     let target = new_id(cx, 10);
     if is_edge {
         let host = format!("d{target}.cloudfront.net");
@@ -285,7 +285,7 @@ pub(crate) async fn update_base_path_mapping(
         let found = cx.get::<BasePath>(&name).await?.ok_or_else(no_mapping)?;
         let mut mapping = found.value.0.clone();
         patches::replace_only(&mut mapping, &patches, MAPPING_FIELDS)?;
-        // The path of a patch spells the member in its own way.
+        // Patch paths spell this member differently.
         if let Some(api) = mapping.remove("restapiId") {
             mapping.set("restApiId", api);
         }

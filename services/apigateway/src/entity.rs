@@ -1,8 +1,8 @@
-//! The things of an API in the form of AWS's answers: JSON objects with the members of the model.
+//! API entities in AWS's response format: JSON objects with the members of the model.
 //!
-//! API Gateway has dozens of such things, which clients create as a whole and change member by
-//! member with patches. So they are stored as AWS shows them. Requests are served from typed forms,
-//! which `front` makes of a deployment.
+//! API Gateway has dozens of entity types, which clients create as a whole and update member by
+//! member with patches. So they are stored as AWS returns them. Requests are served from typed
+//! forms, which `front` builds from a deployment.
 
 use std::ops::{Deref, DerefMut};
 
@@ -11,7 +11,7 @@ use hearth_kit::Context;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
-/// A thing of an API.
+/// An API entity, as a JSON object.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub(crate) struct Entity(Map<String, Value>);
@@ -33,7 +33,7 @@ impl Output for Entity {
     const SHAPE: &'static str = "Entity";
 }
 
-/// Takes the members of a JSON object that are not null.
+/// Keeps the non-null members of a JSON object.
 impl From<Value> for Entity {
     fn from(value: Value) -> Self {
         match value {
@@ -53,7 +53,7 @@ impl From<Entity> for Value {
 }
 
 impl Entity {
-    /// Returns a member that is a text.
+    /// Returns a string member.
     pub(crate) fn text(&self, member: &str) -> Option<&str> {
         self.0.get(member)?.as_str()
     }
@@ -75,7 +75,7 @@ impl Entity {
         }
     }
 
-    /// Returns the named members alone.
+    /// Returns only the named members.
     pub(crate) fn only(&self, members: &[&str]) -> Self {
         let chosen = self
             .0
@@ -88,7 +88,7 @@ impl Entity {
         )
     }
 
-    /// Returns a member that is an object, and makes it first if there is none.
+    /// Returns an object member, creating it if needed.
     pub(crate) fn map_mut(&mut self, member: &str) -> &mut Map<String, Value> {
         let value = self.0.entry(member).or_insert_with(|| json!({}));
         if !value.is_object() {
@@ -112,7 +112,7 @@ impl Entity {
         }
     }
 
-    /// Returns the same with tags, as AWS shows them after an update and in a description.
+    /// Returns the entity with its tags, as AWS returns it from updates and reads.
     pub(crate) fn with_tags(
         mut self,
         tags: &std::collections::BTreeMap<String, String>,
@@ -125,10 +125,10 @@ impl Entity {
     }
 }
 
-/// The page of a list.
+/// One page of a list.
 #[derive(Clone, Debug, Default, Serialize)]
 pub(crate) struct Items {
-    /// The things of the page.
+    /// The entities on the page.
     pub(crate) items: Vec<Entity>,
     /// The token of the next page.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -139,13 +139,13 @@ impl Output for Items {
     const SHAPE: &'static str = "Items";
 }
 
-/// The longest page: "The maximum number of returned results per page. The default value is 25 and
-/// the maximum value is 500."
+/// The maximum page size: "The maximum number of returned results per page. The default value is 25
+/// and the maximum value is 500."
 /// <https://docs.aws.amazon.com/apigateway/latest/api/API_GetResources.html>
 const PAGE_MAX: usize = 500;
 const PAGE: usize = 25;
 
-/// Returns the length of a page.
+/// Returns the page size.
 pub(crate) fn limit(asked: Option<i32>) -> usize {
     let asked = asked.and_then(|asked| usize::try_from(asked).ok());
     asked
@@ -153,8 +153,7 @@ pub(crate) fn limit(asked: Option<i32>) -> usize {
         .map_or(PAGE, |asked| asked.min(PAGE_MAX))
 }
 
-/// Returns a page of things in the order of their keys. A position that is no token is the
-/// beginning.
+/// Returns a page of entities in key order. An invalid position token starts from the beginning.
 pub(crate) fn page(
     all: impl IntoIterator<Item = (String, Entity)>,
     position: Option<&str>,
@@ -173,7 +172,7 @@ pub(crate) fn page(
     Items { items, position }
 }
 
-/// Returns a random id of small letters and digits, as AWS's ids are.
+/// Returns a random id of lowercase letters and digits, like AWS's ids.
 pub(crate) fn new_id(cx: &Context, length: usize) -> String {
     const LETTERS: &[u8; 36] = b"abcdefghijklmnopqrstuvwxyz0123456789";
     let mut id = String::new();
@@ -188,7 +187,7 @@ pub(crate) fn new_id(cx: &Context, length: usize) -> String {
     id
 }
 
-/// Returns the present time in whole seconds, as AWS shows the dates of APIs.
+/// Returns the current time in whole seconds, the precision of AWS's API timestamps.
 pub(crate) fn now(cx: &Context) -> Value {
     (cx.platform.unix_ms() / 1_000).into()
 }

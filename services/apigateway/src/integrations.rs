@@ -1,4 +1,4 @@
-//! Integrations: what answers the requests of a method, and how its answers are mapped.
+//! Integrations: the backend that handles a method's requests, and how its responses are mapped.
 
 use hearth_aws_protocol::model::Input;
 use hearth_core::Arn;
@@ -17,8 +17,8 @@ use crate::model::{
 };
 use crate::patches::{self, Field, Kind, field};
 
-/// The longest wait for an integration, and the wait without another setting: "Integration timeout
-/// 50 milliseconds - 29 seconds for all integration types".
+/// The maximum and default integration timeout: "Integration timeout 50 milliseconds - 29 seconds
+/// for all integration types".
 /// <https://docs.aws.amazon.com/apigateway/latest/developerguide/limits.html>
 pub(crate) const TIMEOUT_MAX_MS: i64 = 29_000;
 /// "Response streaming supports timeouts of up to 15 minutes".
@@ -50,7 +50,7 @@ const RESPONSE_FIELDS: &[Field] = &[
     field("statusCode", Kind::Text),
 ];
 
-/// Returns the answer about an integration that does not exist.
+/// Returns the error for an integration that does not exist.
 fn no_integration() -> Error {
     missing("Invalid Integration identifier specified")
 }
@@ -94,7 +94,7 @@ pub(crate) async fn put_integration(
     .await
 }
 
-/// Adds the settings that a client left out.
+/// Fills in defaults for the settings that the client omitted.
 pub(crate) fn complete(integration: &mut Entity, resource: &str) {
     for (member, default) in [
         ("cacheKeyParameters", json!([])),
@@ -127,7 +127,7 @@ pub(crate) fn check(integration: &Entity) -> Result<(), Error> {
     match kind {
         "AWS" | "AWS_PROXY" => check_arn(kind, uri)?,
         "HTTP" | "HTTP_PROXY" => {
-            // A stage variable may stand for the beginning.
+            // The URL may start with a stage variable.
             let is_url = ["http://", "https://", "${"]
                 .iter()
                 .any(|begin| uri.starts_with(begin));
@@ -195,7 +195,7 @@ fn check_arn(kind: &str, uri: &str) -> Result<(), Error> {
     Ok(())
 }
 
-/// Whether a text says where a parameter comes from.
+/// Whether a string is a parameter mapping expression.
 fn is_expression(text: &str) -> bool {
     let sources = [
         "method.request.",
@@ -265,8 +265,8 @@ fn templates(response: &mut Entity) {
     }
 }
 
-/// The members of `PutIntegrationResponse`. Its templates may be null, which the typed input has no
-/// place for.
+/// The members of `PutIntegrationResponse`. Its templates may be null, which the typed input cannot
+/// represent.
 #[derive(Debug, Deserialize)]
 #[serde(transparent)]
 pub(crate) struct NewResponse(Map<String, Value>);
@@ -368,7 +368,7 @@ pub(crate) async fn delete_integration_response(
 mod tests {
     use super::*;
 
-    /// The texts are AWS's, as recorded by LocalStack's tests.
+    /// The messages are AWS's, as recorded by LocalStack's tests.
     #[test]
     fn an_integration_needs_an_address_of_its_type() {
         let function = "arn:aws:lambda:us-east-1:123456789012:function:f";

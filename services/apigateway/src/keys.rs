@@ -21,7 +21,7 @@ use crate::patches::{self, Field, Kind, field};
 const KEYS_MAX: u32 = 10_000;
 const NAME_MAX_CHARS: usize = 1_024;
 const DESCRIPTION_MAX_CHARS: usize = 125_000;
-/// The length of a key that API Gateway makes.
+/// The length of a key that API Gateway generates.
 const VALUE_CHARS: usize = 40;
 
 const FIELDS: &[Field] = &[
@@ -31,18 +31,18 @@ const FIELDS: &[Field] = &[
     field("customerId", Kind::Text),
 ];
 
-/// Returns the answer about a key that does not exist.
+/// Returns the error for a key that does not exist.
 pub(crate) fn no_key() -> Error {
     missing("Invalid API Key identifier specified")
 }
 
-/// Returns the name under which the id of a key is found by its value.
+/// Returns the name of the document that maps a key's value to its id.
 pub(crate) fn digest(value: &str) -> String {
     let digest = Sha256::digest(value.as_bytes());
     digest.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// Returns a key as AWS shows it.
+/// Returns a key as AWS returns it.
 pub(crate) fn shown(found: &Found<ApiKey>, with_value: bool) -> Entity {
     let mut shown = found.value.0.clone();
     if with_value {
@@ -171,7 +171,7 @@ pub(crate) async fn delete_api_key(cx: &Context, input: DeleteApiKeyRequest) -> 
     Err(too_many_writers())
 }
 
-/// Returns a key of a usage plan as AWS shows it.
+/// Returns a key of a usage plan as AWS returns it.
 pub(crate) fn of_plan(found: &Found<ApiKey>) -> Entity {
     let mut shown = Entity::from(json!({
         "id": found.name, "type": "API_KEY", "value": found.secret,

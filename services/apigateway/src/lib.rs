@@ -2,7 +2,7 @@
 //!
 //! This file is the table of operations. `definition` has the parts of an API, `documents` the
 //! stored types, and a file for each topic has the handlers. `openapi` reads and writes whole APIs.
-//! `front` answers the requests of clients at deployed APIs.
+//! `front` serves client requests to deployed APIs.
 
 mod access;
 mod account;
@@ -148,7 +148,7 @@ fn of_definitions(service: Service) -> Service {
         .on(documentation_versions::delete_documentation_version)
 }
 
-/// Adds the operations on deployments and on the things of an account.
+/// Adds the operations on deployments and on account-level entities.
 fn of_accounts(service: Service) -> Service {
     service
         .on(deployments::create_deployment)
@@ -204,9 +204,9 @@ fn of_accounts(service: Service) -> Service {
         )
 }
 
-/// Checks the constraints of an input. API Gateway has rules of its own for the text: members of the
-/// body come first, and have the name of the input in front: `putIntegrationInput.type`. The values
-/// of maps may be null.
+/// Checks the constraints of an input. API Gateway has its own rules for the error message: members
+/// of the body come first, and are prefixed with the input's name: `putIntegrationInput.type`. The
+/// values of maps may be null.
 fn validate(operation: &'static Operation, members: &Members) -> Result<(), Error> {
     const NOT_NULL: &str = "Member must not be null]";
     let Some(shape) = operation.input else {

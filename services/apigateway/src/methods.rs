@@ -32,7 +32,7 @@ const RESPONSE_FIELDS: &[Field] = &[
     field("responseParameters", Kind::Flags),
 ];
 
-/// Returns the answer about a method that does not exist.
+/// Returns the error for a method that does not exist.
 pub(crate) fn no_method() -> Error {
     missing("Invalid Method identifier specified")
 }
@@ -49,7 +49,7 @@ pub(crate) fn method<'a>(
     method.ok_or_else(no_method)
 }
 
-/// Returns a method that can be changed.
+/// Returns a method for modification.
 pub(crate) fn method_mut<'a>(
     definition: &'a mut Definition,
     resource: &str,
@@ -101,7 +101,7 @@ pub(crate) async fn put_method(
     .await
 }
 
-/// Checks what a method refers to, and removes what AWS does not show.
+/// Checks what a method refers to, and removes what AWS does not return.
 fn check(definition: &Definition, method: &mut Entity) -> Result<(), Error> {
     let kind = method
         .text("authorizationType")
@@ -179,7 +179,7 @@ pub(crate) async fn update_method(
     .await
 }
 
-/// Returns the refusal to change an entry that a member lacks.
+/// Returns the error for a patch to a map entry that does not exist.
 fn no_entry(member: &str) -> Error {
     missing(match member {
         "responseModels" | "requestModels" => "Content-Type specified was not found",
@@ -198,12 +198,12 @@ pub(crate) async fn delete_method(cx: &Context, input: DeleteMethodRequest) -> R
     .await
 }
 
-/// Returns the answer about a response that does not exist.
+/// Returns the error for a response that does not exist.
 pub(crate) fn no_status() -> Error {
     missing("Invalid Response status code specified")
 }
 
-/// Returns a response out of a member that has them by status.
+/// Looks up a response by status in a map member.
 pub(crate) fn response(of: &Entity, member: &str, status: &str) -> Result<Entity, Error> {
     let responses = of.map(member);
     let found = responses.and_then(|responses| responses.get(status));

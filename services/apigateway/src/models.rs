@@ -80,7 +80,7 @@ pub(crate) async fn get_model(cx: &Context, input: GetModelRequest) -> Result<En
     model.cloned().ok_or_else(|| no_model(&name))
 }
 
-/// Returns the answer about a missing part of an API, if the API itself is missing.
+/// Reports a missing API as a missing part of that API.
 fn as_missing(error: Error, part: Error) -> Error {
     match error.code() == part.code() {
         true => part,

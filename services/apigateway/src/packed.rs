@@ -1,5 +1,5 @@
-//! Large values in the store. A transaction holds less than the OpenAPI document of a large API, so
-//! such a value is compressed and kept in several documents.
+//! Large values in the store. The OpenAPI document of a large API does not fit in one transaction,
+//! so such a value is compressed and split across several documents.
 
 use std::collections::BTreeMap;
 use std::io::Read as _;
@@ -15,20 +15,20 @@ use serde::{Deserialize, Serialize};
 use crate::errors::too_many;
 use crate::model::codes;
 
-/// The characters of a part. A transaction has room for two parts
+/// The chunk size, in characters. A transaction has room for two chunks
 /// (`hearth_core::limits::COMMAND_MAX_BYTES`).
 const PART_CHARS: usize = 60_000;
-/// Most parts of a value, so that one transaction can delete them.
+/// The maximum number of chunks per value, so that one transaction can delete them.
 const PARTS_MAX: usize = 80;
-/// The longest value. It bounds the memory that a value takes when it is read.
+/// The maximum size of a value. It bounds the memory that a value takes when it is read.
 const VALUE_MAX_BYTES: u64 = 64 << 20;
 
-/// A part of a large value. Its document is `API/VALUE/NUMBER`, and it never changes.
+/// A chunk of a large value. Its document is `API/VALUE/NUMBER`, and it never changes.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Part {
-    /// The number of parts that the value has.
+    /// The number of chunks that the value has.
     pub(crate) of: usize,
-    /// A part of the compressed value in base64.
+    /// A chunk of the compressed value in base64.
     pub(crate) text: String,
 }
 
@@ -39,21 +39,21 @@ impl Stored for Part {
 /// The reference to a large value.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Packed {
-    /// The beginning of the parts' names: `API/VALUE/`.
+    /// The prefix of the chunk names: `API/VALUE/`.
     pub(crate) prefix: String,
-    /// The number of parts.
+    /// The number of chunks.
     pub(crate) parts: usize,
 }
 
 impl Packed {
-    /// Returns the names of the parts.
+    /// Returns the names of the chunks.
     fn names(&self) -> Vec<String> {
         (0..self.parts)
             .map(|number| name(&self.prefix, number))
             .collect()
     }
 
-    /// Reads the value. `None`: a writer replaced it since the reference was read.
+    /// Reads the value. Returns `None` if a writer replaced it since the reference was read.
     pub(crate) async fn read<T: DeserializeOwned>(&self, cx: &Context) -> Result<Option<T>, Error> {
         let names = self.names();
         let names: Vec<&str> = names.iter().map(String::as_str).collect();
@@ -64,15 +64,15 @@ impl Packed {
         unpack(found.iter().map(|part| part.value.text.as_str())).map(Some)
     }
 
-    /// Deletes the parts in a transaction.
+    /// Deletes the chunks in a transaction.
     pub(crate) fn remove(&self, plan: &mut Plan) {
         for name in self.names() {
             plan.remove::<Part>(&name);
         }
     }
 
-    /// Deletes the parts of a value that no document refers to, because another writer was faster.
-    /// The same happens to the parts of a deleted API.
+    /// Deletes the chunks of a value that no document refers to, because another writer was faster.
+    /// The same happens to the chunks of a deleted API.
     pub(crate) async fn discard(&self, cx: &Context) -> Result<(), Error> {
         let mut plan = cx.plan();
         self.remove(&mut plan);
@@ -84,8 +84,8 @@ fn name(prefix: &str, number: usize) -> String {
     format!("{prefix}{number:03}")
 }
 
-/// Stores a value. The last part becomes a part of the transaction, together with the document that
-/// refers to the value. Parts before it are written at once.
+/// Stores a value. The last chunk joins the transaction, together with the document that refers to
+/// the value. Earlier chunks are written immediately.
 pub(crate) async fn write<T: Serialize>(
     cx: &Context,
     plan: &mut Plan,
@@ -114,7 +114,7 @@ pub(crate) async fn write<T: Serialize>(
     Ok(Packed { prefix, parts: of })
 }
 
-/// Returns the texts of a value's parts.
+/// Compresses a value and splits it into chunks.
 fn pack<T: Serialize>(value: &T) -> Result<Vec<String>, Error> {
     let broken = |error: std::io::Error| {
         Error::new(codes::INTERNAL_FAILURE, "The API cannot be stored.").with_source(error)
@@ -133,7 +133,7 @@ fn pack<T: Serialize>(value: &T) -> Result<Vec<String>, Error> {
     Ok(parts)
 }
 
-/// Returns the value of some parts.
+/// Reassembles a value from its chunks.
 pub(crate) fn unpack<'a, T: DeserializeOwned>(
     parts: impl Iterator<Item = &'a str>,
 ) -> Result<T, Error> {

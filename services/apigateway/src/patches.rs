@@ -1,7 +1,7 @@
 //! Patches: `[{"op": "replace", "path": "/description", "value": "new"}]`.
 //!
-//! API Gateway has its own rules for each kind of thing: which paths there are, which operations a
-//! path has, and the text of a refusal. Here a table of fields describes a thing.
+//! API Gateway has its own rules for each entity type: which paths exist, which operations a path
+//! supports, and the error messages. Here a table of fields describes an entity type.
 //! <https://docs.aws.amazon.com/apigateway/latest/api/patch-operations.html>
 
 use hearth_kit::Error;
@@ -23,21 +23,21 @@ pub(crate) struct Field {
 /// The type of a member that patches change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// A text. An empty value removes it.
+    /// A string. An empty value removes it.
     Text,
     /// `true`, or false for any other value.
     Flag,
-    /// A whole number.
+    /// An integer.
     Whole,
-    /// Texts by name: `/requestTemplates/application~1json`.
+    /// Strings by name: `/requestTemplates/application~1json`.
     Texts,
     /// Flags by name: `/requestParameters/method.request.header.a`.
     Flags,
-    /// A list of texts, which a path names: `/binaryMediaTypes/image~1png`.
+    /// A list of strings, addressed by value in the path: `/binaryMediaTypes/image~1png`.
     List,
 }
 
-/// Returns the table of some fields.
+/// Builds an entry of a field table.
 pub(crate) const fn field(name: &'static str, kind: Kind) -> Field {
     Field { name, kind }
 }
@@ -92,7 +92,7 @@ pub(crate) fn value(kind: Kind, text: &str) -> Value {
     }
 }
 
-/// Applies patches to a thing of which only whole members can be replaced.
+/// Applies patches to an entity that only supports replacing whole members.
 pub(crate) fn replace_only(
     entity: &mut Entity,
     patches: &[Patch<'_>],
@@ -123,15 +123,15 @@ pub(crate) fn replace_only(
     Ok(())
 }
 
-/// Whether a patch is about a whole member.
+/// Whether a patch targets a whole member.
 pub(crate) fn is_whole(patch: &Patch<'_>, member: &str) -> bool {
     matches!(&*patch.names, [name] if name == member)
 }
 
-/// The function that refuses to replace or to remove an entry that a map does not have.
+/// A function that builds the error for replacing or removing a nonexistent map entry.
 pub(crate) type NoEntry = fn(&str) -> Error;
 
-/// Applies patches to a thing with members that are maps.
+/// Applies patches to an entity with members that are maps.
 pub(crate) fn apply(
     entity: &mut Entity,
     patches: &[Patch<'_>],
@@ -189,7 +189,7 @@ fn change_entry(
     Ok(())
 }
 
-/// Changes a list of texts. The path names an element, and a replacement goes to the end.
+/// Changes a list of strings. The path names an element, and a replacement is appended.
 fn change_list(entity: &mut Entity, member: &str, (element, patch): (&str, &Patch<'_>)) {
     let list = entity.get(member).and_then(Value::as_array);
     let mut list: Vec<Value> = list.cloned().unwrap_or_default();

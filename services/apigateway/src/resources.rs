@@ -1,4 +1,4 @@
-//! Resources: the parts of an API's paths.
+//! Resources: the segments of an API's paths.
 
 use hearth_kit::{Context, Error};
 use serde_json::{Value, json};
@@ -12,7 +12,7 @@ use crate::model::{
 };
 use crate::patches::{self, Field, Kind, field};
 
-/// "Resources per API 300"; a larger number can be asked for on AWS.
+/// "Resources per API 300"; AWS allows a quota increase.
 /// <https://docs.aws.amazon.com/apigateway/latest/developerguide/limits.html>
 pub(crate) const RESOURCES_MAX: usize = 3_000;
 
@@ -42,7 +42,7 @@ pub(crate) async fn create_resource(
     .await
 }
 
-/// Checks the place of a resource in the tree.
+/// Validates a resource's position in the tree.
 fn check(definition: &Definition, id: &str, resource: &Resource) -> Result<(), Error> {
     let parent = resource.parent.as_deref().unwrap_or_default();
     let above = definition.resources.get(parent);
@@ -73,7 +73,7 @@ fn bad_resource() -> Error {
     crate::errors::missing("Invalid Resource identifier specified")
 }
 
-/// Whether a text may be a part of a path: a name, `{name}` or `{name+}`.
+/// Whether a string is a valid path segment: a name, `{name}` or `{name+}`.
 fn is_part(part: &str) -> bool {
     let is_name = |name: &str| {
         let is_plain = |c: char| c.is_ascii_alphanumeric() || "._-:%~!$&'()*,;=@".contains(c);
@@ -88,7 +88,7 @@ fn is_part(part: &str) -> bool {
     }
 }
 
-/// The detail in which methods are shown with their resource.
+/// How much detail about its methods is returned with a resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Embedded {
     /// No methods, as after a creation.
@@ -99,7 +99,7 @@ pub(crate) enum Embedded {
     Methods,
 }
 
-/// Returns a resource as AWS shows it.
+/// Returns a resource as AWS returns it.
 pub(crate) fn shown(definition: &Definition, id: &str, embedded: Embedded) -> Entity {
     let Some(resource) = definition.resources.get(id) else {
         return Entity::default();

@@ -1,4 +1,4 @@
-//! Gateway responses: what clients get if API Gateway itself refuses a request.
+//! Gateway responses: what clients get if API Gateway itself rejects a request.
 //! <https://docs.aws.amazon.com/apigateway/latest/developerguide/supported-gateway-response-types.html>
 
 use hearth_kit::{Context, Error, Sent};
@@ -55,7 +55,7 @@ pub(crate) fn status(kind: &str) -> Option<&'static str> {
         .filter(|status| !status.is_empty())
 }
 
-/// Returns the general type that stands for one without settings of its own.
+/// Returns the default type that a type without its own settings falls back to.
 pub(crate) fn general(kind: &str) -> &'static str {
     match status(kind) {
         Some(status) if status.starts_with('5') => "DEFAULT_5XX",
@@ -63,7 +63,7 @@ pub(crate) fn general(kind: &str) -> &'static str {
     }
 }
 
-/// Returns a gateway response as AWS shows it.
+/// Returns a gateway response as AWS returns it.
 fn shown(definition: &Definition, kind: &str) -> Entity {
     let of = |kind: &str| definition.responses.get(kind).cloned();
     let is_general = status(kind).is_none();

@@ -1,4 +1,4 @@
-//! The copy of an API that a deployment has.
+//! A deployment's snapshot of an API.
 
 use serde::{Deserialize, Serialize};
 

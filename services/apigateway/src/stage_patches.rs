@@ -9,7 +9,7 @@ use crate::entity::Entity;
 use crate::errors::bad;
 use crate::patches::{Kind, Patch, value};
 
-/// The settings of a method: the end of the path, the member, and its type.
+/// The settings of a method: the path suffix, the member, and its type.
 const SETTINGS: &[(&str, &str, Type)] = &[
     ("metrics/enabled", "metricsEnabled", Type::Flag),
     ("logging/dataTrace", "dataTraceEnabled", Type::Flag),
@@ -55,7 +55,7 @@ pub(crate) fn apply(stage: &mut Entity, patches: &[Patch<'_>]) -> Result<(), Err
     Ok(())
 }
 
-/// Makes the canary's deployment or variables those of the stage.
+/// Promotes the canary's deployment or variables to the stage.
 fn promote(stage: &mut Entity, patch: &Patch<'_>) -> Result<(), Error> {
     let from = patch.from.unwrap_or_default();
     let is_known = matches!(
@@ -181,7 +181,8 @@ fn key(resource: &str, method: &str) -> String {
     format!("{resource}/{method}")
 }
 
-/// Changes one setting of a method. Other settings of a new entry are those of all methods.
+/// Changes one setting of a method. A new entry inherits its other settings from the entry for all
+/// methods.
 fn set_method(stage: &mut Entity, key: String, member: &str, value: Value) {
     let settings = stage.map_mut("methodSettings");
     let all = settings.get("*/*").cloned().unwrap_or_else(|| {
@@ -212,7 +213,7 @@ fn set_log(stage: &mut Entity, names: &[&str], text: &str) -> Result<(), Error> 
     Ok(())
 }
 
-/// Changes a setting of the canary, which begins to exist with its first setting.
+/// Changes a setting of the canary, which is created by its first setting.
 fn set_canary(stage: &mut Entity, names: &[&str], patch: &Patch<'_>) -> Result<(), Error> {
     let text = patch.value.unwrap_or_default();
     let value = match names {
@@ -271,7 +272,7 @@ mod tests {
         result.map_or_else(|error| error.message().to_owned(), |()| String::new())
     }
 
-    /// The answers are AWS's, as recorded by LocalStack's tests.
+    /// The responses are AWS's, as recorded by LocalStack's tests.
     #[test]
     fn stages_have_settings_for_methods_and_a_canary() {
         let mut stage = Entity::from(json!({ "deploymentId": "d1", "variables": { "a": "1" } }));

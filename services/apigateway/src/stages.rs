@@ -21,7 +21,7 @@ use crate::patches;
 use crate::snapshot::Snapshot;
 use crate::stage_patches;
 
-/// Most stages of an API: "Stages per API 10", which can be increased.
+/// The maximum number of stages per API: "Stages per API 10", which can be increased.
 /// <https://docs.aws.amazon.com/apigateway/latest/developerguide/limits.html>
 const STAGES_MAX: u32 = 90;
 
@@ -125,7 +125,7 @@ pub(crate) fn authorize_variables(
     uses.authorize_variables(cx, &variables)
 }
 
-/// Requires in a transaction that the deployments of a stage exist.
+/// Adds a transaction precondition that the stage's deployments exist.
 async fn require_deployments(
     cx: &Context,
     plan: &mut Plan,
@@ -260,7 +260,8 @@ pub(crate) async fn flush_stage_authorizers_cache(
     flush(cx, &name(input.rest_api_id, input.stage_name)).await
 }
 
-/// Writes the stage as it is. Gateways keep answers and decisions for one revision of a stage.
+/// Rewrites the stage unchanged. This flushes cached responses and authorizer results, which are
+/// tied to one stage revision.
 async fn flush(cx: &Context, name: &str) -> Result<(), Error> {
     for mut plan in cx.attempts() {
         let found = cx.get::<Stage>(name).await?.ok_or_else(no_stage)?;

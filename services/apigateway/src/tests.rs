@@ -1,5 +1,5 @@
-//! Tests of the operations on the platform in memory. The answers are AWS's, as recorded by
-//! LocalStack's tests.
+//! Tests of the operations on the in-memory platform. The expected responses are AWS's, as recorded
+//! by LocalStack's tests.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use serde_json::{Map, Value, json};
 
 /// A platform with this service, and the owner of an account.
 pub(crate) fn platform() -> (Arc<Memory>, Context) {
-    // The web answers with the address and the body that it was asked with.
+    // The fake web server echoes the request's URL and body.
     let outside = |service: &str, request: http::Request<Bytes>| {
         let text = format!("{service} {} {}", request.method(), request.uri());
         let mut response = http::Response::new(Bytes::from(text));
@@ -31,7 +31,8 @@ pub(crate) fn call(cx: &Context, operation: &str, input: Value) -> Value {
     answer.unwrap_or_else(|failure| panic!("{operation}: {failure}"))
 }
 
-/// Returns an API with a method that a MOCK integration answers, as the members that name them.
+/// Creates an API with a method backed by a MOCK integration, and returns the members that identify
+/// them.
 fn api(cx: &Context) -> Map<String, Value> {
     let api = call(cx, "CreateRestApi", json!({ "name": "pets" }));
     let place = json!({
@@ -92,7 +93,7 @@ fn an_api_has_defaults_and_changes_by_patches() {
         json!(["REGIONAL"])
     );
     assert_eq!(changed["binaryMediaTypes"], json!(["image/png"]));
-    // The quotes are escaped, and the short resource is complete.
+    // The quotes are escaped, and the short resource is expanded.
     let shown = changed["policy"].as_str().unwrap();
     let arn = format!(
         "arn:aws:execute-api:us-east-1:123456789012:{}/*",

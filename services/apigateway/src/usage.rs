@@ -1,7 +1,7 @@
-//! The requests of API keys under usage plans: GetUsage, UpdateUsage, and the quotas. Each gateway
-//! counts its requests, and adds the numbers to a document of the key every few seconds. So a quota
-//! may be exceeded by the requests of these seconds: "Usage plan throttling and quotas are not hard
-//! limits, and are applied on a best-effort basis."
+//! Request counts of API keys under usage plans: GetUsage, UpdateUsage, and the quotas. Each
+//! gateway counts its requests, and adds the counts to the key's document every few seconds. So a
+//! quota may be exceeded by the requests of these seconds: "Usage plan throttling and quotas are
+//! not hard limits, and are applied on a best-effort basis."
 //! <https://docs.aws.amazon.com/apigateway/latest/developerguide/api-gateway-api-usage-plans.html>
 
 use std::collections::{BTreeMap, HashMap};
@@ -23,19 +23,20 @@ use crate::patches;
 use crate::plans::no_plan;
 
 const DAY_MS: u64 = 86_400_000;
-/// The time for which a gateway keeps numbers to itself.
+/// How often a gateway flushes its local counts.
 const SEND_EVERY: Duration = Duration::from_secs(5);
-/// The days that a document has: "The usage data is available for up to 90 days".
+/// The number of days that a document retains: "The usage data is available for up to 90 days".
 const DAYS_MAX: i64 = 90;
-/// The most counters of a gateway. More requests are not counted. The limit is Hearth's own.
+/// The maximum number of counters per gateway. Further requests are not counted. The limit is
+/// Hearth's own.
 const COUNTS_MAX: usize = 20_000;
-/// The documents of one transaction.
+/// The number of documents per transaction.
 const AT_A_TIME: usize = 50;
 
-/// The requests of an API key under a plan. The name of the document is `KEY/PLAN`.
+/// The request counts of an API key under a plan. The name of the document is `KEY/PLAN`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Used {
-    /// The requests of each day, by its number since 1970.
+    /// The request count per day, keyed by days since 1970.
     days: BTreeMap<i64, i64>,
     /// The requests that UpdateUsage granted beyond the limit, and the first day of their period.
     #[serde(default)]
@@ -88,7 +89,7 @@ impl<'a> Quota<'a> {
         }
     }
 
-    /// Returns the first day of the period of a day.
+    /// Returns the first day of the quota period that contains a day.
     fn first_day(&self, day: i64) -> i64 {
         match self.period {
             "DAY" => day,
@@ -145,7 +146,7 @@ pub(crate) fn is_within(
     true
 }
 
-/// Sends the numbers of this gateway as long as it runs.
+/// Periodically flushes this gateway's counts.
 pub(crate) async fn work(cx: Context) {
     loop {
         cx.platform.wait(SEND_EVERY).await;
@@ -153,7 +154,7 @@ pub(crate) async fn work(cx: Context) {
     }
 }
 
-/// Adds the numbers of this gateway to the documents.
+/// Adds this gateway's counts to the documents.
 pub(crate) async fn send(cx: &Context) {
     let counted = std::mem::take(&mut *cx.part::<Counts>().all());
     let mut accounts: BTreeMap<AccountId, Vec<(String, i64, i64)>> = BTreeMap::new();
@@ -210,7 +211,7 @@ async fn add(cx: &Context, counted: &[(String, i64, i64)]) -> Result<(), Error> 
     Err(too_many_writers())
 }
 
-/// Returns the number of a day that is written as `2026-12-31`.
+/// Parses a date such as `2026-12-31` into a day number.
 fn read_day(text: &str) -> Result<i64, Error> {
     let format = format_description!("[year]-[month]-[day]");
     let date = Date::parse(text, format);
@@ -253,7 +254,7 @@ pub(crate) async fn get_usage(cx: &Context, input: GetUsageRequest) -> Result<Us
     })
 }
 
-/// Grants more requests in the present period, or fewer: the patch replaces `/remaining`.
+/// Grants more requests in the current period, or fewer: the patch replaces `/remaining`.
 pub(crate) async fn update_usage(cx: &Context, input: UpdateUsageRequest) -> Result<Usage, Error> {
     let patches = patches::read(input.patch_operations.as_ref())?;
     let (id, key) = (input.usage_plan_id, input.key_id);
@@ -272,7 +273,7 @@ pub(crate) async fn update_usage(cx: &Context, input: UpdateUsageRequest) -> Res
         }
     }
     let wanted = wanted.ok_or_else(|| bad("A patch of /remaining is required"))?;
-    // The numbers that this gateway has kept to itself count too.
+    // Include this gateway's unflushed counts.
     send(cx).await;
     add(cx, &[(name.clone(), day, 0)]).await?;
     let changed = cx.update::<Used, _>(&name, |found| {

@@ -1,5 +1,5 @@
-//! VPC links: ways to load balancers in a private network. Clusters of Hearth have neither, so that no
-//! link exists. Integrations reach private servers without one, if the operator allows it.
+//! VPC links: connections to load balancers in a private network. Hearth clusters have neither, so
+//! no link ever exists. Integrations reach private servers without one, if the operator allows it.
 
 use hearth_kit::{Context, Error};
 
@@ -14,7 +14,7 @@ fn no_link() -> Error {
     missing("Invalid Vpc Link identifier specified")
 }
 
-/// Refuses every link, for AWS's reasons first.
+/// Always fails. AWS's validation errors take precedence.
 pub(crate) async fn create_vpc_link(
     _: &Context,
     input: CreateVpcLinkRequest,

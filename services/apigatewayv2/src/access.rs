@@ -47,7 +47,7 @@ fn resource(region: &str, uri: &str, members: &Object) -> String {
     format!("arn:aws:apigateway:{region}::{}", path.join("/"))
 }
 
-/// Returns no ARN: [`authorize`] decides.
+/// Returns no ARN, because [`authorize`] does the check.
 pub(crate) fn resources(_: Scope<'_>, _: &str, _: &Map<String, Value>) -> Vec<String> {
     Vec::new()
 }
@@ -55,7 +55,7 @@ pub(crate) fn resources(_: Scope<'_>, _: &str, _: &Map<String, Value>) -> Vec<St
 /// Returns the tags of a resource. The parts of an API inherit its tags, and a stage adds its own.
 pub(crate) fn tags<'a>(cx: &'a Context, arn: Arn<'a>) -> TagsFuture<'a> {
     Box::pin(async move {
-        // The handlers of tags read only the path of the ARN.
+        // The tag handlers read only the path of the ARN.
         let tagged = arn
             .resource
             .strip_prefix("/tags/")

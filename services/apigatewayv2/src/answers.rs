@@ -1,4 +1,4 @@
-//! Answers and refusals of handlers that work with the names of AWS's members.
+//! Responses and errors for handlers that work with AWS's member names.
 
 use hearth_aws_protocol::wire::Answer;
 use hearth_kit::Error;
@@ -9,7 +9,7 @@ use time::format_description::well_known::Rfc3339;
 use crate::documents::Object;
 use crate::model::codes;
 
-/// Returns the answer of an operation: those members that its output has.
+/// Builds an operation's response from the members that its output shape has.
 pub(crate) fn answer(operation: &str, mut members: Object) -> Result<Answer, Error> {
     let output = crate::MODEL
         .operation(operation)
@@ -27,7 +27,7 @@ pub(crate) fn answer(operation: &str, mut members: Object) -> Result<Answer, Err
     })
 }
 
-/// Returns the answer with a page of a list.
+/// Builds a response with one page of a list.
 pub(crate) fn list(
     operation: &str,
     items: impl IntoIterator<Item = Object>,
@@ -40,7 +40,7 @@ pub(crate) fn list(
     answer(operation, members)
 }
 
-/// Returns a time as this API writes it: `2026-12-22T10:00:00Z`.
+/// Formats a time for this API: `2026-12-22T10:00:00Z`.
 pub(crate) fn written(unix_ms: u64) -> Value {
     let seconds = i64::try_from(unix_ms / 1_000).unwrap_or(i64::MAX);
     let time = OffsetDateTime::from_unix_timestamp(seconds).ok();
@@ -55,13 +55,13 @@ pub(crate) fn conflict(text: impl Into<String>) -> Error {
     Error::new(codes::CONFLICT, text)
 }
 
-/// Returns the refusal of an ID that no resource has. `kind` is the kind of the resource.
+/// Returns the error for an unknown ID. `kind` is the resource kind.
 pub(crate) fn not_found(kind: &str, id: &str) -> Error {
     let text = format!("Invalid {kind} identifier specified {id}");
     Error::new(codes::NOT_FOUND, text)
 }
 
-/// Returns the refusal of a quota of AWS.
+/// Returns the error for an exceeded AWS quota.
 pub(crate) fn too_many(text: impl Into<String>) -> Error {
     Error::new(codes::TOO_MANY_REQUESTS, text)
 }

@@ -16,12 +16,12 @@ use crate::{rules, stages};
 
 /// The length of the IDs.
 const ID: usize = 10;
-/// The highest number of APIs of an account. Source:
+/// The maximum number of APIs per account. Source:
 /// <https://docs.aws.amazon.com/apigateway/latest/developerguide/http-api-quotas.html>
 const APIS_MAX: u32 = 600;
 /// The number of deployments that are deleted at once.
 const DELETED: usize = 50;
-/// The members that CreateApi and UpdateApi use to make a whole API of one target.
+/// The members that CreateApi and UpdateApi use to quick-create an API from one target.
 const QUICK: [&str; 3] = ["CredentialsArn", "RouteKey", "Target"];
 
 /// Creates an API. With a `Target`, the API gets a route to the target and a stage.
@@ -172,7 +172,7 @@ fn check(members: &Object) -> Result<(), Error> {
     }
 }
 
-/// Returns the members of an API in an answer.
+/// Returns the members of an API in a response.
 pub(crate) fn shown(cx: &Context, found: Found<Api>) -> Object {
     let mut members = found.value.0;
     members.insert(
@@ -183,7 +183,7 @@ pub(crate) fn shown(cx: &Context, found: Found<Api>) -> Object {
     members
 }
 
-/// Returns the address of an API, as the client of this request can reach it.
+/// Returns the API's URL, as reachable by the client of this request.
 fn endpoint(cx: &Context, id: &str, members: &Object) -> String {
     let is_websocket = text(members, "ProtocolType") == Some("WEBSOCKET");
     let address = match cx.asked.origin.as_str() {
@@ -222,8 +222,8 @@ pub(crate) fn get_all<'a>(
     })
 }
 
-/// Changes the settings of an API. A `Target` and a `RouteKey` are for APIs that CreateApi made of
-/// a target.
+/// Changes the settings of an API. A `Target` and a `RouteKey` are for APIs that CreateApi
+/// quick-created from a target.
 pub(crate) fn update<'a>(
     cx: &'a Context,
     operation: &'static str,
@@ -232,7 +232,7 @@ pub(crate) fn update<'a>(
     Box::pin(async move {
         let id = id_of(&members);
         let mut members = members.named;
-        // CloudFormation names all properties of an API. These have operations of their own.
+        // CloudFormation sends all properties of an API. These have operations of their own.
         members.retain(|name, _| !["ProtocolType", "Tags"].contains(&name.as_str()));
         let quick = QUICK.map(|name| members.remove(name));
         if quick.iter().any(Option::is_some) {

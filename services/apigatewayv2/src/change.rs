@@ -1,5 +1,5 @@
-//! The one way in which an API changes: the definition is written anew, and stages with automatic
-//! deployment get it in the same transaction.
+//! The single path for changing an API: the definition is rewritten, and auto-deploy stages get it
+//! in the same transaction.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,14 +10,15 @@ use serde_json::{Value, json};
 use crate::answers::{bad_request, not_found, written};
 use crate::documents::{Api, Definition, Deployment, Object, Stage, text};
 
-/// The largest stored definition, bytes. The limit is Hearth's own. A transaction has the
-/// definition twice, and is limited to 160 KB. A definition is compressed to about a tenth.
+/// The maximum size of a stored definition, in bytes. The limit is Hearth's own. A transaction
+/// contains the definition twice, and is limited to 160 KB. A definition is compressed to about a
+/// tenth.
 const STORED_MAX_BYTES: usize = 60_000;
 /// The maximum number of stages. AWS's quota is 10.
 pub(crate) const STAGES_MAX: usize = 30;
 const AUTOMATIC: &str = "Automatic deployment triggered by changes to the Api configuration";
 
-/// An API that is about to change.
+/// An API loaded for modification.
 pub(crate) struct Changing {
     pub(crate) api: Found<Api>,
     pub(crate) definition: Found<Definition>,
@@ -76,7 +77,7 @@ impl Changing {
         Ok(())
     }
 
-    /// Writes the definition as it is. Other writers of the API notice that, and begin again.
+    /// Rewrites the definition unchanged, so that concurrent writers of the API conflict and retry.
     pub(crate) fn touch(&self, plan: &mut Plan) -> Result<(), Error> {
         plan.replace(&self.definition)
     }
@@ -90,7 +91,7 @@ impl Changing {
         description: Option<Option<&str>>,
     ) -> Result<String, Error> {
         let is_automatic = description.is_none();
-        // The letter marks automatic deployments, which end with the next one.
+        // The letter marks automatic deployments, which are deleted by the next one.
         let id = format!("{}{}", if is_automatic { "a" } else { "m" }, id(cx, 5));
         let members = json!({
             "DeploymentId": id,
@@ -128,7 +129,7 @@ impl Changing {
     }
 }
 
-/// Returns the members of a stage that has just got a deployment.
+/// Returns the members of a stage that has just received a deployment.
 pub(crate) fn deployed(cx: &Context, id: &str) -> Object {
     let message = format!("Successfully deployed stage with deployment ID '{id}'");
     let members = [
@@ -142,7 +143,8 @@ pub(crate) fn deployed(cx: &Context, id: &str) -> Object {
         .collect()
 }
 
-/// Changes the definition of an API. `change` decides, and runs again if another writer was faster.
+/// Updates an API's definition. `change` computes the update, and runs again after a write
+/// conflict.
 pub(crate) async fn change<R>(
     cx: &Context,
     api: &str,
@@ -159,7 +161,7 @@ pub(crate) async fn change<R>(
     Err(too_many_writers())
 }
 
-/// Returns a random ID of small letters and digits, as AWS makes them.
+/// Returns a random ID of lowercase letters and digits, like AWS's IDs.
 pub(crate) fn id(cx: &Context, length: usize) -> String {
     const LETTERS: &[u8; 32] = b"abcdefghijklmnopqrstuvwxyz012345";
     let mut bytes = vec![0; length];

@@ -145,7 +145,7 @@ const TYPES: &[Type] = &[
     ),
 ];
 
-/// Makes or changes an API. One with an OpenAPI document is imported.
+/// Creates or updates an API. One with an OpenAPI document is imported.
 async fn api(job: &Job<'_>) -> Result<Physical, Failure> {
     let mut input = job.properties.clone();
     input.insert("Tags".to_owned(), job.tag_map());
@@ -169,7 +169,7 @@ async fn api(job: &Job<'_>) -> Result<Physical, Failure> {
                 let input = json!({ "ResourceArn": arn, "Tags": job.tag_map() });
                 job.call(SERVICE, "TagResource", input).await?;
             }
-            // The properties beside the document overrule it.
+            // Explicit properties override the document.
             let own: Vec<&str> = [
                 "Name",
                 "Description",
@@ -234,14 +234,15 @@ async fn update_stage(job: &Job<'_>) -> Result<Physical, Failure> {
     Ok(stage)
 }
 
-/// Creates an authorizer. A template may leave the identity sources out, and the operation may not.
+/// Creates an authorizer. Identity sources are optional in templates, but the operation requires
+/// them.
 async fn create_authorizer(job: &Job<'_>) -> Result<Physical, Failure> {
     let mut input = job.properties.clone();
     input.entry("IdentitySource").or_insert_with(|| json!([]));
     AUTHORIZER.create_of(job, input).await
 }
 
-/// Builds the reading of a type whose operations have its noun in their names.
+/// Builds the state reader of a type whose operations have its noun in their names.
 macro_rules! http {
     ($noun:literal) => {
         Reading::new(
@@ -286,7 +287,7 @@ fn tags(job: &Job<'_>, physical: &Physical) -> Option<TagTarget> {
     Some(TagOperations::listed_by("apigatewayv2", "GetTags", "ResourceArn").of(&arn))
 }
 
-/// Returns the properties with the response parameters of an integration as the operations take
+/// Returns the properties with the response parameters of an integration as the operations expect
 /// them: a map from destination to source for each status. Templates have lists.
 fn with_parameter_maps(properties: &Map<String, Value>) -> Map<String, Value> {
     let mut properties = properties.clone();

@@ -10,7 +10,7 @@ use crate::documents::{Api, Deployment, Kind, text};
 use crate::parts::limits;
 use crate::stages::member;
 
-/// The highest number of deployments of an API. The limit is Hearth's own, as gateways have all
+/// The maximum number of deployments per API. The limit is Hearth's own, as gateways have all
 /// deployments in memory.
 const DEPLOYMENTS_MAX: u32 = 200;
 
@@ -24,7 +24,7 @@ pub(crate) async fn existing(
     found.ok_or_else(|| not_found("Deployment", id))
 }
 
-/// Makes a deployment of the API as it is, and gives it to the named stage.
+/// Creates a deployment of the current API, and assigns it to the named stage.
 pub(crate) fn create<'a>(
     cx: &'a Context,
     operation: &'static str,

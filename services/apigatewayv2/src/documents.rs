@@ -1,11 +1,11 @@
 //! The stored documents.
 //!
 //! An API has one document with its settings and one with its definition: routes, integrations,
-//! authorizers and models. Each change of an API writes the definition anew. So the revision of
-//! that document guards the API's stages and deployments.
+//! authorizers and models. Each change of an API rewrites the definition. So the revision of that
+//! document guards the API's stages and deployments.
 //!
 //! A deployment is a copy of the definition. Gateways watch settings, stages, deployments and
-//! domains, so that a request to an API asks no controller.
+//! domains, so that a request to an API contacts no controller.
 
 use std::collections::BTreeMap;
 use std::io::Read as _;
@@ -22,11 +22,11 @@ use serde_json::{Map, Value};
 use crate::program::Program;
 use crate::settings::{Domains, Settings, Staged};
 
-/// The largest definition, bytes of its JSON. The limit is Hearth's own, and several times what
-/// AWS's quotas allow.
+/// The maximum size of a definition, in bytes of JSON. The limit is Hearth's own, and several times
+/// what AWS's quotas allow.
 const DEFINITION_MAX_BYTES: u64 = 8 << 20;
 
-/// The members of a resource by the names of AWS's model.
+/// A resource's members, keyed by their names in AWS's model.
 pub(crate) type Object = Map<String, Value>;
 
 /// The settings of an API. The document has the API's ID as its name, and the API's tags.
@@ -119,11 +119,11 @@ impl Watched for Deployment {
 pub(crate) enum Kind {
     Authorizer,
     Integration,
-    /// The ID of a response has the ID of its integration in front: `INTEGRATION/RESPONSE`.
+    /// The ID of a response is prefixed with its integration's ID: `INTEGRATION/RESPONSE`.
     IntegrationResponse,
     Model,
     Route,
-    /// The ID of a response has the ID of its route in front: `ROUTE/RESPONSE`.
+    /// The ID of a response is prefixed with its route's ID: `ROUTE/RESPONSE`.
     RouteResponse,
 }
 
@@ -139,7 +139,7 @@ impl Stored for Definition {
     const KIND: &'static str = "apigatewayv2/definition";
 }
 
-/// The error for a definition that is too large or damaged.
+/// The error for a definition that is too large or corrupt.
 #[derive(Debug, thiserror::Error)]
 #[error("the definition of an API cannot be read")]
 pub(crate) struct Unreadable;
@@ -169,7 +169,7 @@ impl Definition {
         self.0.get(&kind).into_iter().flatten()
     }
 
-    /// Returns the parts of a kind, to be changed.
+    /// Returns the parts of a kind, for modification.
     pub(crate) fn parts(&mut self, kind: Kind) -> &mut Parts {
         self.0.entry(kind).or_default()
     }
@@ -197,18 +197,18 @@ impl Definition {
     }
 }
 
-/// Returns a member that is a text.
+/// Returns a string member.
 pub(crate) fn text<'a>(object: &'a Object, name: &str) -> Option<&'a str> {
     object.get(name)?.as_str()
 }
 
-/// Returns the texts of a member that is a list.
+/// Returns the strings of a list member.
 pub(crate) fn texts(value: Option<&Value>) -> Vec<String> {
     let list = value.and_then(Value::as_array).into_iter().flatten();
     list.filter_map(Value::as_str).map(str::to_owned).collect()
 }
 
-/// Returns the texts of a member that is a map.
+/// Returns the strings of a map member.
 pub(crate) fn pairs(value: Option<&Value>) -> BTreeMap<String, String> {
     let map = value.and_then(Value::as_object).into_iter().flatten();
     let pairs = map.filter_map(|(name, value)| Some((name.clone(), value.as_str()?.to_owned())));

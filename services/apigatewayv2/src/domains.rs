@@ -13,7 +13,7 @@ use crate::change::id;
 use crate::documents::{Api, Domain, Object, Stage, pairs, text};
 use crate::parts::limits;
 
-/// The highest number of domains of an account, and of mappings of a domain. Sources:
+/// The maximum number of domains per account, and of mappings per domain. Sources:
 /// <https://docs.aws.amazon.com/apigateway/latest/developerguide/api-gateway-account-level-limits-table.html>
 const DOMAINS_MAX: u32 = 120;
 const MAPPINGS_MAX: usize = 200;
@@ -39,7 +39,7 @@ fn shown(cx: &Context, found: &Found<Domain>) -> Object {
 }
 
 /// Adds the members that AWS reports for each endpoint of a domain. A client reaches a domain when
-/// its DNS record leads to the gateways.
+/// its DNS record points to the gateways.
 fn complete(members: &mut Object, region: &str) {
     let name = name_of(members);
     let configurations = members.get_mut("DomainNameConfigurations");

@@ -1,9 +1,9 @@
-//! The table of the parts of an API: routes, integrations and others. They differ in their names
-//! and rules alone, so that the same handlers serve all of them.
+//! The table of the parts of an API: routes, integrations and others. They differ only in names and
+//! rules, so the same handlers serve all of them.
 
 use crate::documents::Kind;
 
-/// A kind of parts in AWS's names.
+/// A kind of API part, with its AWS names.
 #[derive(Debug)]
 pub(crate) struct Family {
     pub(crate) kind: Kind,
@@ -11,7 +11,7 @@ pub(crate) struct Family {
     pub(crate) name: &'static str,
     /// The member with the ID.
     pub(crate) id: &'static str,
-    /// The kind of the part that this one belongs to, and the member with that part's ID.
+    /// The kind of the parent part, and the member with the parent's ID.
     pub(crate) parent: Option<(Kind, &'static str)>,
 }
 

@@ -1,7 +1,7 @@
 //! Amazon API Gateway, version 2: HTTP and WebSocket APIs.
 //!
 //! This file is the table of operations. `documents` has the stored types. `families` lists the
-//! parts of an API, such as routes, and `parts` has their operations. `front` answers the requests
+//! parts of an API, such as routes, and `parts` has their operations. `front` serves the requests
 //! to the APIs themselves, and `sockets` has the open connections of WebSocket APIs.
 
 mod access;

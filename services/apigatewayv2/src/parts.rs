@@ -12,7 +12,7 @@ use crate::rules;
 
 /// The length of the IDs.
 const ID: usize = 7;
-/// The number of parts in a page of a list, if the request does not say. AWS's lists are as long.
+/// The default page size, as on AWS.
 const PAGE: usize = 500;
 
 /// A request about a part of an API.
@@ -20,8 +20,7 @@ struct Asked {
     operation: &'static str,
     family: &'static Family,
     api: String,
-    /// The ID of the part that this one belongs to, with a slash. Empty for a part that belongs to
-    /// the API itself.
+    /// The parent part's ID, with a slash. Empty for a part that belongs to the API itself.
     parent: String,
     /// The ID of the part. Empty if the request has none.
     id: String,
@@ -58,7 +57,7 @@ impl Asked {
         format!("{}{}", self.parent, self.id)
     }
 
-    /// Checks that the part exists to which this one belongs.
+    /// Checks that the parent part exists.
     fn check_parent(&self, definition: &Definition) -> Result<(), Error> {
         let Some((kind, _)) = self.family.parent else {
             return Ok(());
@@ -118,7 +117,7 @@ pub(crate) fn update<'a>(
     })
 }
 
-/// Completes and checks a part, and puts it into the definition.
+/// Applies defaults to a part, validates it, and adds it to the definition.
 fn put(api: &mut Changing, asked: &Asked, mut part: Object) -> Result<Object, Error> {
     let is_websocket = api.is_websocket();
     let definition = &mut api.definition.value;
@@ -166,8 +165,8 @@ fn paged<'d>(
     list(asked.operation, items, next)
 }
 
-/// Returns the length of a page, and the last name of the page before. This API's `MaxResults` are
-/// text.
+/// Returns the page size and the last name on the previous page. In this API, `MaxResults` is a
+/// string.
 pub(crate) fn limits(members: &Object) -> Result<(usize, Option<String>), Error> {
     let limit = match text(members, "MaxResults") {
         None => PAGE,

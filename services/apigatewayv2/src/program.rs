@@ -1,5 +1,5 @@
-//! The view of a deployment that requests to an API need: its routes with their integrations and
-//! authorizers, read once.
+//! A deployment compiled for serving requests: its routes with their integrations and authorizers,
+//! parsed once.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,18 +19,18 @@ pub(crate) struct Program {
 /// A route.
 #[derive(Debug)]
 pub(crate) struct Route {
-    /// The key: `GET /pets/{id}`, `$default` or a key of messages.
+    /// The key: `GET /pets/{id}`, `$default` or a WebSocket message key.
     pub(crate) key: String,
     path: Option<Path>,
     pub(crate) integration: Option<Arc<Integration>>,
     pub(crate) access: Access,
-    /// The scopes of which a token needs one.
+    /// The token must have one of these scopes.
     pub(crate) scopes: Vec<String>,
-    /// Whether the answer of the integration goes to the client of a WebSocket.
+    /// Whether the integration's response is sent to the WebSocket client.
     pub(crate) has_response: bool,
 }
 
-/// The check of a route's clients.
+/// How a route authorizes its clients.
 #[derive(Clone, Debug)]
 pub(crate) enum Access {
     Open,
@@ -58,11 +58,11 @@ pub(crate) enum Check {
     Function {
         /// The URI with the function's ARN.
         uri: String,
-        /// The role that invokes the function. `None`: the function's policy decides.
+        /// The role that invokes the function. If `None`, the function's policy applies.
         credentials: Option<String>,
         /// Whether events have the payload format 2.0.
         is_new: bool,
-        /// Whether answers have the form `{"isAuthorized": true}`.
+        /// Whether responses have the form `{"isAuthorized": true}`.
         is_simple: bool,
         ttl_s: u64,
     },
@@ -82,7 +82,7 @@ pub(crate) struct Integration {
     pub(crate) is_new: bool,
     pub(crate) timeout_ms: u64,
     pub(crate) parameters: BTreeMap<String, String>,
-    /// The changes of answers, by status.
+    /// The response mappings, by status.
     pub(crate) responses: BTreeMap<String, BTreeMap<String, String>>,
     /// The templates of WebSocket APIs.
     pub(crate) mapped: Option<Box<Mapped>>,
@@ -96,7 +96,7 @@ pub(crate) struct Path {
     segments: Vec<Segment>,
 }
 
-/// A part of a path. The order is that of AWS's choice: exact parts come first.
+/// A path segment, ordered by AWS's routing precedence: literal segments come first.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Segment {
     Exact(String),
@@ -153,7 +153,7 @@ pub(crate) fn route_key(key: &str) -> Option<RouteKey> {
 }
 
 impl Path {
-    /// Returns the parameters of a path that this one matches.
+    /// Returns the path parameters if this pattern matches.
     fn parameters(&self, method: &str, path: &str) -> Option<BTreeMap<String, String>> {
         if self.method.as_ref().is_some_and(|own| own != method) {
             return None;
@@ -188,8 +188,8 @@ impl Path {
         rest.is_none().then_some(found)
     }
 
-    /// Returns the place in AWS's order: "1. Full match for a route and method. 2. Match for a
-    /// route and method with a greedy path variable". Source:
+    /// Returns the rank in AWS's routing precedence: "1. Full match for a route and method. 2.
+    /// Match for a route and method with a greedy path variable". Source:
     /// <https://docs.aws.amazon.com/apigateway/latest/developerguide/http-api-develop-routes.html>
     fn rank(&self) -> (bool, Vec<u8>, bool) {
         let kinds = self.segments.iter().map(|segment| match segment {

@@ -1,4 +1,4 @@
-//! The rules for the parts of an API: default members, and what AWS refuses.
+//! The rules for the parts of an API: default members, and what AWS rejects.
 
 use hearth_kit::Error;
 use serde_json::{Value, json};
@@ -7,7 +7,7 @@ use crate::answers::{bad_request, conflict, too_many};
 use crate::documents::{Definition, Kind, Object, text, texts};
 use crate::program::route_key;
 
-/// Returns the highest number of parts of a kind. Source:
+/// Returns the maximum number of parts of a kind. Source:
 /// <https://docs.aws.amazon.com/apigateway/latest/developerguide/http-api-quotas.html>
 fn most(kind: Kind) -> usize {
     match kind {
@@ -17,8 +17,8 @@ fn most(kind: Kind) -> usize {
     }
 }
 
-/// Adds the members that the request did not name. Empty members are removed, as `""` unsets a
-/// member of an update.
+/// Fills in defaults for omitted members. Empty members are removed, as `""` unsets a member of an
+/// update.
 pub(crate) fn complete(kind: Kind, part: &mut Object, is_websocket: bool) {
     let defaults = match kind {
         Kind::Route => json!({"ApiKeyRequired": false, "AuthorizationType": "NONE"}),
@@ -208,7 +208,7 @@ fn authorizer(part: &Object, is_websocket: bool) -> Result<(), Error> {
     }
 }
 
-/// Refuses to delete a part that another one needs.
+/// Rejects the deletion of a part that is still in use.
 pub(crate) fn check_unused(kind: Kind, id: &str, definition: &Definition) -> Result<(), Error> {
     let (member, used, name) = match kind {
         Kind::Integration => ("Target", format!("integrations/{id}"), "integration"),

@@ -19,7 +19,7 @@ pub(crate) struct Settings {
     pub(crate) cors: Option<Cors>,
 }
 
-/// The configuration for browsers.
+/// The CORS configuration.
 #[derive(Debug, Default)]
 pub(crate) struct Cors {
     pub(crate) has_credentials: bool,
@@ -71,7 +71,7 @@ pub(crate) struct Staged {
     pub(crate) kept: Kept,
 }
 
-/// The limits of requests in a stage.
+/// The rate limits of a stage.
 #[derive(Debug, Default)]
 pub(crate) struct Throttles {
     pub(crate) default: Option<Throttle>,
@@ -79,7 +79,7 @@ pub(crate) struct Throttles {
     pub(crate) routes: BTreeMap<String, Throttle>,
 }
 
-/// A limit of requests.
+/// A rate limit.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct Throttle {
     pub(crate) rate: f64,
@@ -145,7 +145,7 @@ pub(crate) struct Domains {
 /// A mapping of a path of a domain to a stage of an API.
 #[derive(Debug)]
 pub(crate) struct Mapping {
-    /// The beginning of the path, without slashes around it. Empty for all paths.
+    /// The path prefix, without leading or trailing slashes. Empty for all paths.
     pub(crate) key: String,
     pub(crate) api: String,
     pub(crate) stage: String,

@@ -70,7 +70,7 @@ async fn authorize_change(
     uses.authorize_variables(cx, &variables)
 }
 
-/// Creates a stage. An automatic stage is deployed at once.
+/// Creates a stage. An auto-deploy stage is deployed immediately.
 pub(crate) async fn make(cx: &Context, api: &str, stage: Object) -> Result<Object, Error> {
     let mut stage = stage;
     let tags = TAGS.create(Some(pairs(stage.remove("Tags").as_ref())))?;
@@ -184,7 +184,7 @@ pub(crate) fn update<'a>(
     })
 }
 
-/// Changes the members of a stage, and deploys the API if the stage is automatic.
+/// Changes the members of a stage, and deploys the API if the stage has auto-deploy.
 async fn change_stage(
     cx: &Context,
     (api, name): (&str, &str),
@@ -274,8 +274,7 @@ pub(crate) fn delete_route_settings<'a>(
     })
 }
 
-/// Ends the answers of authorizers that gateways keep. They keep them as long as the stage does not
-/// change.
+/// Flushes the authorizer responses that gateways cache. They stay cached until the stage changes.
 pub(crate) fn reset_authorizers<'a>(
     cx: &'a Context,
     _: &'static str,

@@ -1,4 +1,4 @@
-//! The operations on a platform in memory, as JSON, as clients send them.
+//! Tests of the operations on the in-memory platform, with JSON as clients send it.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use crate::model::codes;
 /// The time of the first request.
 const NOW_MS: u64 = 1_700_000_000_000;
 
-/// A cluster with API Gateway alone.
+/// A cluster with only API Gateway.
 pub(crate) struct Cluster {
     pub(crate) memory: Arc<Memory>,
     pub(crate) cx: Context,
@@ -24,7 +24,7 @@ impl Cluster {
         Self::with(|_, _| Response::new(Bytes::new()))
     }
 
-    /// Makes a cluster with servers outside.
+    /// Creates a cluster with external servers.
     pub(crate) fn with(
         outside: impl Fn(&str, Request<Bytes>) -> Response<Bytes> + Send + Sync + 'static,
     ) -> Self {
@@ -211,7 +211,7 @@ fn tags_belong_to_apis_stages_and_domains() {
     }
 }
 
-/// Returns a document that AWS SAM makes of three events of functions.
+/// Returns a document that AWS SAM generates from three function events.
 fn document_of_sam() -> Value {
     let uri = format!(
         "arn:aws:apigateway:us-east-1:lambda:path/2015-03-31/functions/{FUNCTION}/invocations"
@@ -305,7 +305,8 @@ fn a_document_of_sam_is_imported_and_exported() {
     );
 }
 
-/// AWS's quota is 300 routes. All of them are in one document, and in one transaction twice.
+/// AWS's quota is 300 routes. All of them are in one document, which one transaction contains
+/// twice.
 #[test]
 fn an_api_has_three_hundred_routes() {
     let cluster = Cluster::new();

@@ -1,4 +1,4 @@
-//! GetCostAndUsage: the sums of the bill by span of time and group.
+//! GetCostAndUsage: bill totals by time interval and group.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +15,8 @@ use crate::{Billing, invalid};
 
 /// "You can group your costs by up to two different groups."
 const GROUPS_MAX: usize = 2;
-/// The groups of a page. A span of time is never divided. The limit is Hearth's own.
+/// The maximum number of groups per page. A time interval is never split across pages. The limit is
+/// Hearth's own.
 const PAGE: usize = 5_000;
 /// The metrics with costs. Hearth has no discounts, so they are equal.
 const COSTS: [&str; 5] = [
@@ -26,12 +27,12 @@ const COSTS: [&str; 5] = [
     "UnblendedCost",
 ];
 const QUANTITY: &str = "UsageQuantity";
-/// The metric of instances with reservations, which Hearth does not have.
+/// The metric for reserved instances, which Hearth does not have.
 const NORMALIZED: &str = "NormalizedUsageAmount";
-/// The unit of sums of different things.
+/// The unit of a total whose lines have different units.
 const NO_UNIT: &str = "N/A";
 
-/// The sum of some lines.
+/// The total of a set of bill lines.
 #[derive(Clone, Copy, Debug, Default)]
 struct Sum {
     cost: u128,
@@ -56,7 +57,7 @@ impl Sum {
         };
     }
 
-    /// Returns the wanted metrics.
+    /// Returns the requested metrics.
     fn shown(&self, metrics: &[String], currency: &str) -> BTreeMap<String, MetricValue> {
         let metrics = metrics.iter().map(|metric| {
             let (amount, unit) = match metric.as_str() {
@@ -142,7 +143,7 @@ pub(crate) async fn get_cost_and_usage(
         metrics: &metrics,
         currency: &cx.part::<Billing>().prices.currency,
         is_grouped: !groups.is_empty(),
-        // The present month goes on.
+        // The current month is not over yet.
         final_s: match is_complete {
             true => month_of(now_s),
             false => 0,
@@ -157,17 +158,17 @@ pub(crate) async fn get_cost_and_usage(
     })
 }
 
-/// The form of the results.
+/// Settings for formatting the results.
 struct Shown<'a> {
     metrics: &'a [String],
     currency: &'a str,
     is_grouped: bool,
-    /// The time until which nothing changes any more.
+    /// Results up to this time are final.
     final_s: u64,
 }
 
 impl Shown<'_> {
-    /// Returns the results of a page, and the begin of the next one.
+    /// Returns the results of a page, and the start of the next one.
     fn results(
         &self,
         period: &Period,
@@ -206,8 +207,8 @@ impl Shown<'_> {
     }
 }
 
-/// Returns the attributes of values in the groups: the tags of resources, and the prices of usage
-/// types. A usage type of several services has none.
+/// Returns the attributes of the group values: resource tags and usage type prices. A usage type
+/// shared by several services has none.
 fn attributes(
     cx: &Context,
     lines: &[Line],

@@ -1,8 +1,9 @@
 //! AWS Cost Explorer: the usage of all accounts, and what it costs.
 //!
-//! - `store` is the way to the usage, which is at the workers.
-//! - `period` has the spans of time of a request, and `lines` the bill with filters and groups.
-//! - `costs` answers with sums, and `values` with the values of dimensions and tags.
+//! - `store` accesses the usage, which is stored on the workers.
+//! - `period` parses the time intervals of a request, and `lines` builds the bill with filters and
+//!   groups.
+//! - `costs` returns totals, and `values` returns the values of dimensions and tags.
 
 mod costs;
 mod lines;
@@ -27,7 +28,7 @@ pub use store::write;
 /// The API as AWS's model describes it.
 static MODEL: LazyLock<Model> = LazyLock::new(|| Model::read(include_str!("../model.json")));
 
-/// The part of a node with the operator's settings.
+/// The node component that holds the operator's billing settings.
 #[derive(Clone, Debug)]
 pub struct Billing {
     prices: Prices,
@@ -47,11 +48,11 @@ impl Default for Billing {
 }
 
 impl Billing {
-    /// Returns the settings of an operator. `prices` is the text of a TOML file. Without it, the
-    /// prices are those of AWS.
+    /// Creates the operator's billing settings. `prices` is the text of a TOML file. Without it,
+    /// AWS's prices are used.
     ///
     /// # Errors
-    /// The text has a mistake, which the error describes.
+    /// The text is invalid; the error describes why.
     pub fn new(prices: Option<&str>, payer: AccountId) -> Result<Self, String> {
         let mut billing = Self::default();
         if let Some(text) = prices {
@@ -64,7 +65,7 @@ impl Billing {
         }
     }
 
-    /// Returns the account that a caller may ask about. `None`: all accounts.
+    /// Returns the account that a caller may query. `None`: all accounts.
     fn account(&self, cx: &Context) -> Option<AccountId> {
         let is_payer = self.payer.as_ref() == Some(cx.account());
         (!is_payer).then(|| cx.account().clone())
@@ -72,7 +73,7 @@ impl Billing {
 }
 
 /// Returns the service with its operations and their handlers. A node may have its own [`Billing`],
-/// and it must have the part `LogReaders` if it has workers.
+/// and it must have the component `LogReaders` if it has workers.
 pub fn service() -> Service {
     Service::new(&MODEL, |_, _, _| Vec::new())
         .having::<Billing>()
@@ -83,7 +84,7 @@ pub fn service() -> Service {
         .working(store::work)
 }
 
-/// Returns the refusal of an input.
+/// Returns the error for invalid input.
 fn invalid(text: impl Into<String>) -> Error {
     Error::new(codes::VALIDATION, text)
 }

@@ -10,7 +10,7 @@ use hearth_kit::{Context, Error, Failure};
 use crate::model::{Expression, GroupDefinition, codes};
 use crate::{Billing, invalid, store};
 
-/// The functions whose tags are read at the same time.
+/// The number of functions whose tags are read concurrently.
 const AT_ONCE: usize = 32;
 
 pub(crate) type Tags = BTreeMap<String, String>;
@@ -22,23 +22,24 @@ pub(crate) struct Line {
     /// The ARN of the resource.
     pub(crate) arn: String,
     region: String,
-    /// The present tags. Only functions have them here.
+    /// The current tags. Only functions have them here.
     pub(crate) tags: Tags,
 }
 
-/// The lines of some spans of time.
+/// The bill lines for a set of time intervals.
 #[derive(Debug)]
 pub(crate) struct Lines {
     pub(crate) all: Vec<Line>,
-    /// Whether all existing workers have answered.
+    /// Whether all existing workers have responded.
     pub(crate) is_complete: bool,
 }
 
-/// Reads the lines of the spans between some times. `has_tags`: the lines need their tags.
+/// Reads the lines for the intervals between the given times. `has_tags`: also load the tags of the
+/// lines.
 pub(crate) async fn read(cx: &Context, limits_s: &[u64], has_tags: bool) -> Result<Lines, Error> {
     let start_s = limits_s.first().copied().unwrap_or_default();
-    // The bill needs the whole month, because the first usage of a month is free. Workers have the
-    // sums of whole days for longer than those of hours.
+    // The bill needs the whole month, because the first usage of a month is free. Workers retain
+    // daily totals longer than hourly ones.
     let before = [month_of(start_s), start_s - start_s % DAY_S].into_iter();
     let before = before.filter(|limit_s| *limit_s < start_s);
     let billing: &Billing = cx.part();
@@ -180,7 +181,7 @@ impl Line {
     }
 }
 
-/// Whether a value is one of the wanted ones. The default is an exact comparison.
+/// Whether a value is one of the requested ones. The default is an exact comparison.
 fn is_match(value: Option<&str>, wanted: &[String], options: &[String]) -> bool {
     let has = |option: &str| options.iter().any(|one| one == option);
     if has("ABSENT") {

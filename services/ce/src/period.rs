@@ -1,4 +1,4 @@
-//! The spans of time that a request asks about.
+//! The time intervals that a request queries.
 
 use hearth_core::usage::{DAY_S, HOUR_S, KEEP_HOURS_S, month_of};
 use hearth_kit::{Error, timestamp};
@@ -9,17 +9,18 @@ use time::{Date, OffsetDateTime};
 use crate::invalid;
 use crate::model::{DateInterval, codes};
 
-/// The most spans of an answer. The limit is Hearth's own: a year by day, and two weeks by hour.
+/// The maximum number of intervals in a response. The limit is Hearth's own: a year by day, or two
+/// weeks by hour.
 const SPANS_MAX: usize = 400;
 
-/// The times between which the spans lie.
+/// The boundaries of the time intervals.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Period {
     pub(crate) limits_s: Vec<u64>,
     is_hourly: bool,
 }
 
-/// Reads `2026-12-01` or `2026-12-01T15:00:00Z`.
+/// Parses `2026-12-01` or `2026-12-01T15:00:00Z`.
 fn seconds(text: &str) -> Option<u64> {
     let time = match text.contains('T') {
         true => OffsetDateTime::parse(text, &Rfc3339).ok()?,
@@ -78,7 +79,7 @@ impl Period {
         })
     }
 
-    /// Returns a span in the form of answers.
+    /// Returns an interval in the response format.
     pub(crate) fn interval(&self, start_s: u64, end_s: u64) -> DateInterval {
         let text = |at_s: u64| {
             let at = timestamp(at_s * 1_000).0;

@@ -1,7 +1,7 @@
-//! The way to the usage, which workers keep. A gateway writes what it has counted itself to one
-//! worker, and all workers are asked.
+//! Access to the usage data, which workers store. A gateway writes its own counts to one worker,
+//! and reads query all workers.
 //!
-//! Without workers, as in tests, the usage stays in the memory of the node.
+//! Without workers, as in tests, the usage stays in the node's memory.
 
 use std::time::Duration;
 
@@ -17,11 +17,11 @@ use tracing::{debug, warn};
 
 use crate::invalid;
 
-/// The time between two writes of what this gateway has counted.
+/// The interval between writes of this gateway's counts.
 const WRITE_EVERY: Duration = Duration::from_secs(1);
-/// The time until the next write if no worker takes the usage.
+/// The time until the next write if no worker accepts the usage.
 const RETRY_AFTER: Duration = Duration::from_secs(10);
-/// The most amounts of one message.
+/// The maximum number of usage amounts per message.
 const PART: usize = 5_000;
 
 /// Writes the usage that this gateway has counted. Returns whether workers have all of it now. The
@@ -31,7 +31,7 @@ pub async fn write(cx: &Context) -> bool {
     let unbilled: &Unbilled = cx.part();
     let mut is_written = true;
     for part in unbilled.take().chunks(PART) {
-        // After a failure, the other parts do not wait for the same workers.
+        // After a failure, the remaining batches do not wait for the same workers.
         is_written = is_written && send(cx, &workers, part).await;
         if !is_written {
             part.iter().for_each(|used| unbilled.add(used.clone()));
@@ -40,9 +40,9 @@ pub async fn write(cx: &Context) -> bool {
     is_written
 }
 
-/// Sends usage to the first worker that takes it.
+/// Sends usage to the first worker that accepts it.
 async fn send(cx: &Context, workers: &[(NodeId, Client)], part: &[Used]) -> bool {
-    // Usage always has a JSON form.
+    // Usage always serializes to JSON.
     let used = serde_json::to_vec(part).unwrap_or_default();
     let request = pb::AddUsageRequest { used: used.into() };
     for (id, client) in workers {
@@ -56,7 +56,7 @@ async fn send(cx: &Context, workers: &[(NodeId, Client)], part: &[Used]) -> bool
     false
 }
 
-/// Writes the usage of this gateway again and again.
+/// Periodically writes this gateway's usage.
 pub(crate) fn work(cx: Context) -> Working {
     Box::pin(async move {
         loop {
@@ -69,14 +69,14 @@ pub(crate) fn work(cx: Context) -> Working {
     })
 }
 
-/// Returns the usage that a question is about, and whether it is complete: all existing workers
-/// have answered.
+/// Returns the usage that matches a query, and whether it is complete, i.e. all existing workers
+/// have responded.
 pub(crate) async fn read(cx: &Context, query: &Query) -> Result<(Vec<Used>, bool), Error> {
     let Some(workers) = workers(cx) else {
         return Ok((query.select(cx.part::<Unbilled>().all()), true));
     };
-    // Usage that is still here is left out. A worker may get it at this moment, and then it would
-    // count twice.
+    // Usage that is still buffered locally is left out. A worker may be receiving it right now, and
+    // it would then count twice.
     let is_written = write(cx).await;
     let readers = cx.platform.parts().get::<LogReaders>();
     let are_all = readers.is_some_and(|readers| readers.are_all(workers.len()));

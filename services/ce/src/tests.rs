@@ -1,4 +1,5 @@
-//! The bill on a platform in memory, with a service that has the tags of one function.
+//! Billing tests on an in-memory platform, with a fake service that returns the tags of one
+//! function.
 
 use hearth_aws_protocol::model::Model;
 use hearth_core::ids::AccountId;
@@ -9,7 +10,7 @@ use serde_json::{Value, json};
 /// 2023-11-14T22:13:20Z
 const NOW_MS: u64 = 1_700_000_000_000;
 
-/// Makes Lambda with the operation that reads tags.
+/// Creates a fake Lambda with the operation that reads tags.
 fn lambda() -> Service {
     let model = json!({
         "metadata": {"apiVersion": "1", "endpointPrefix": "lambda", "jsonVersion": "1.0", "protocol": "json",

@@ -12,10 +12,10 @@ use crate::model::{
 };
 use crate::period::Period;
 
-/// "The default is 1,000 results", which is also the most.
+/// "The default is 1,000 results", which is also the maximum.
 const PAGE: usize = 1_000;
 
-/// The part of a request that both operations have.
+/// The request fields common to both operations.
 struct Asked {
     time_period: DateInterval,
     filter: Option<Expression>,

@@ -1,7 +1,7 @@
 //! AWS Cloud Control API: one set of operations for the resources of all services.
 //!
-//! The resource types are those of CloudFormation, and `hearth_cloudformation::requests` carries the
-//! changes out. This crate has the API: its patches, errors and answers.
+//! The resource types are those of CloudFormation, and `hearth_cloudformation::requests` applies
+//! the changes. This crate has the API: its patches, errors and responses.
 
 pub mod model;
 #[cfg(test)]
@@ -24,7 +24,7 @@ use crate::model::{
     ProgressEvent, ResourceDescription, UpdateResourceInput, UpdateResourceOutput, codes,
 };
 
-/// The requests in a page without a limit of the caller: "The default is 20."
+/// The default page size: "The default is 20."
 const PAGE: usize = 20;
 
 /// The API as AWS's model describes it.
@@ -63,7 +63,7 @@ fn invalid(text: impl Into<String>) -> Error {
     Error::new(codes::INVALID_REQUEST, text)
 }
 
-/// Returns the failure of a resource's service as an error of this one.
+/// Converts the failure of a resource's service to a Cloud Control error.
 fn of_service(failure: Failure) -> Error {
     let code = match failure.status {
         _ if failure.is_missing() => codes::RESOURCE_NOT_FOUND,
@@ -93,7 +93,7 @@ fn object(text: &str, member: &str) -> Result<Map<String, Value>, Error> {
     parsed.map_err(|error| invalid(format!("{member} is not a JSON object: {error}")))
 }
 
-/// Returns the progress of a request in the form of answers.
+/// Returns the progress of a request in response format.
 fn event(progress: Progress) -> ProgressEvent {
     let (message, code) = progress.failure.unzip();
     ProgressEvent {
@@ -162,10 +162,11 @@ async fn create_resource(
     })
 }
 
-/// The most levels and bytes of a resource's properties during a patch. The limits are ours.
+/// The maximum depth and size of a resource's properties during a patch. The limits are Hearth's
+/// own.
 const PATCHED_DEPTH_MAX: usize = 64;
 const PATCHED_MAX_BYTES: usize = 4 << 20;
-/// The most bytes that the checks after all operations of a patch may read.
+/// The maximum total bytes that the checks after all operations of a patch may read.
 const PATCH_WORK_MAX_BYTES: usize = 256 << 20;
 
 /// Applies a patch operation by operation, because each `copy` may double the document.

@@ -1,5 +1,5 @@
-//! Resources are made, read, changed and deleted, on the platform in memory with the real service of
-//! parameters.
+//! Creates, reads, updates and deletes resources on the in-memory platform, using the real
+//! parameter service.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -27,7 +27,7 @@ async fn call(cx: &Context, operation: &str, input: Value) -> Result<Map<String,
     cx.call("cloudcontrol", operation, input).await
 }
 
-/// Begins a change, lets a gateway work until it is complete, and returns its last progress.
+/// Starts a change, lets a gateway work until it is complete, and returns its last progress.
 async fn change(cx: &Context, operation: &str, input: Value) -> Value {
     let begun = call(cx, operation, input).await.unwrap();
     let token = begun["ProgressEvent"]["RequestToken"].clone();
@@ -128,7 +128,7 @@ fn a_repeated_request_is_the_same_one() {
         let create =
             json!({ "TypeName": KIND, "DesiredState": desired.to_string(), "ClientToken": "t" });
         let progress = change(&cx, "CreateResource", create.clone()).await;
-        // The same request again is the same one, and another one needs another token.
+        // Repeating a request is idempotent, and a different request needs a different token.
         let again = call(&cx, "CreateResource", create).await.unwrap();
         assert_eq!(
             again["ProgressEvent"]["RequestToken"],

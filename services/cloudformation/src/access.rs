@@ -1,5 +1,6 @@
-//! The authorization of CloudFormation's operations. A request may name its stack by name, by id, by a
-//! change set or by a resource. Policies are always asked about the id of the stack that is found.
+//! The authorization of CloudFormation's operations. A request may name its stack by name, by id,
+//! by a change set or by a resource. Policies are always evaluated against the id of the resolved
+//! stack.
 
 use hearth_aws_protocol::model::Operation;
 use hearth_core::Arn;
@@ -64,7 +65,7 @@ pub(crate) fn authorize<'a>(
     })
 }
 
-/// Returns the ARN of the request's stack. That of a stack that does not exist ends with `/*`.
+/// Returns the ARN of the request's stack. For a nonexistent stack it ends with `/*`.
 async fn stack_arn(cx: &Context, members: &Members) -> Result<Option<String>, Error> {
     let text = |name: &str| members.named.get(name).and_then(Value::as_str);
     if let Some(name) = text("StackName") {

@@ -1,4 +1,4 @@
-//! Change sets: definitions that are looked at before they are carried out.
+//! Change sets: definitions that are reviewed before they are executed.
 
 use hearth_kit::{Context, Error, Found, page, timestamp};
 use serde_json::{Value, json};
@@ -18,9 +18,9 @@ use crate::stacks::{begin, check_role, check_updatable, find, new_id, operation,
 use crate::text::Text;
 use crate::{describe, import, invalid};
 
-/// Changes in a page.
+/// The number of changes per page.
 const PAGE: usize = 100;
-/// AWS's text for a change set that changes nothing. Tools look for it.
+/// AWS's message for a change set that changes nothing. Tools match on it.
 const NOTHING: &str = "The submitted information didn't contain changes. Submit different information to create a change set.";
 
 pub(crate) async fn create_change_set(
@@ -88,7 +88,7 @@ pub(crate) async fn create_change_set(
     })
 }
 
-/// Whether a change set makes a new stack.
+/// Whether a change set creates a new stack.
 fn is_creation(kind: Option<&str>, found: Option<&Stack>) -> bool {
     let is_under_review = |stack: &Stack| stack.status == "REVIEW_IN_PROGRESS";
     match kind {
@@ -110,7 +110,8 @@ async fn fill(
         made.reason = Some(reason);
     };
     match prepare(cx, asked, Some(stack)).await {
-        // The transform runs after the answer on AWS, so that its failure is one of the change set.
+        // On AWS the transform runs after the response, so its failure fails the change set instead
+        // of the request.
         Err(error) if error.message().starts_with("Transform ") => {
             fail(made, error.message().to_owned())
         }
@@ -136,7 +137,7 @@ async fn fill(
     Ok(())
 }
 
-/// Returns the stack that a change set is for. The first change set makes the stack.
+/// Returns the stack that a change set is for. The first change set creates the stack.
 fn target(
     cx: &Context,
     (found, is_creation): (Option<Stack>, bool),
@@ -217,7 +218,7 @@ pub(crate) async fn named(
     Ok((Stack::clone(&stack), found))
 }
 
-/// Returns a change as answers have it. `has_values`: with the values of the properties.
+/// Converts a change to response format. `has_values` includes the property values.
 fn shown(change: Change, has_values: bool) -> Shown {
     let detail = |detail: Detail| {
         let kind = match (&detail.before, &detail.after) {
@@ -330,7 +331,7 @@ async fn mark(cx: &Context, document: &str, execution: &str) -> Result<(), Error
     marked.await.map(drop)
 }
 
-/// Marks the change sets that were made for an earlier state of a stack as obsolete. Returns the
+/// Marks the change sets that were created for an earlier state of a stack as obsolete. Returns the
 /// texts of all its change sets.
 pub(crate) async fn make_obsolete(cx: &Context, stack: &Stack) -> Result<Vec<Text>, Error> {
     let (prefix, mut all) = (format!("{}/", stack.unique()), Vec::new());
@@ -363,7 +364,7 @@ pub(crate) async fn execute_change_set(
         return Err(Error::new(codes::INVALID_CHANGE_SET_STATUS, text));
     }
     let set = &found.value;
-    // An operation without its template could never end.
+    // An operation without its template could never complete.
     set.target.processed.load(cx, stack.unique()).await?;
     let mut operation = operation(cx, set.kind, input.client_request_token);
     operation.target = set.target.clone();

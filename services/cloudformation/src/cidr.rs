@@ -1,4 +1,4 @@
-//! `Fn::Cidr`: blocks of addresses within a larger one.
+//! `Fn::Cidr`: splits an address block into smaller ones.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -6,11 +6,11 @@ use serde_json::Value;
 
 use crate::functions::text;
 
-/// The most blocks: "Valid range is between 1 and 256."
+/// The maximum number of blocks: "Valid range is between 1 and 256."
 const BLOCKS_MAX: u32 = 256;
 
 /// Returns the blocks for the arguments: the large block, the number of blocks, and the number of
-/// bits for addresses in each block.
+/// host bits in each block.
 pub(crate) fn blocks(arguments: &[Value]) -> Result<Value, String> {
     let malformed = || {
         "Template error: every Fn::Cidr object requires two required parameters, (1) Ip address block and (2) count".to_owned()
@@ -40,7 +40,7 @@ pub(crate) fn blocks(arguments: &[Value]) -> Result<Value, String> {
         );
         return Err(text);
     }
-    // A block of 128 bits is the whole one.
+    // A 128-bit block is the whole address space.
     let size = 1_u128.checked_shl(bits).unwrap_or(0);
     let start = start & !(1_u128.checked_shl(room).map_or(u128::MAX, |size| size - 1));
     let made = (0..u128::from(count)).map(|index| {

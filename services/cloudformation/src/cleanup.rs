@@ -51,14 +51,15 @@ impl Run<'_> {
             };
             stored?;
             match failure {
-                // A resource that is still there keeps those that it depends on.
+                // A resource that still exists keeps its dependencies from being deleted.
                 Some(reason) => failures.push((name, reason)),
                 None => drop(busy.remove(&name)),
             }
         }
     }
 
-    /// Takes what an update could not delete out of the stack, so that no later one deletes it.
+    /// Removes from the stack the resources that an update could not delete, so that no later
+    /// update deletes them.
     async fn abandon(&self, kept: &BTreeSet<String>) -> Result<(), Error> {
         let resources = self.resources().clone();
         for (name, mut resource) in resources {
@@ -154,7 +155,7 @@ impl Run<'_> {
             && !operation.skipped.iter().any(|one| one == name)
     }
 
-    /// Removes a resource, or its replaced physical resource. Returns the reason of a failure.
+    /// Removes a resource, or its replaced physical resource. Returns the reason for a failure.
     async fn remove(
         &self,
         removal: &Removal,

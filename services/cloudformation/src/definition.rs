@@ -20,10 +20,10 @@ pub(crate) struct Asked {
     pub(crate) url: Option<String>,
     pub(crate) use_previous: bool,
     pub(crate) parameters: Vec<Given>,
-    /// `None`: the tags of the stack stay.
+    /// If `None`, the stack keeps its tags.
     pub(crate) tags: Option<Vec<Tag>>,
     pub(crate) capabilities: Vec<String>,
-    /// Whether transforms need the capability for them.
+    /// Whether transforms require their capability to be acknowledged.
     pub(crate) needs_expand: bool,
 }
 
@@ -54,10 +54,10 @@ impl Prepared {
     }
 }
 
-/// Reads, transforms and checks a template with its parameters. `stack` is the stack that changes.
+/// Reads, transforms and checks a template with its parameters. `stack` is the stack being updated.
 ///
 /// # Errors
-/// The template or a parameter is wrong, or a capability is missing.
+/// The template or a parameter is invalid, or a capability is missing.
 pub(crate) async fn prepare(
     cx: &Context,
     asked: Asked,
@@ -88,7 +88,7 @@ pub(crate) async fn prepare(
     } else {
         (template, original.clone())
     };
-    // The transform may have made parameters of its own.
+    // The transform may have added parameters of its own.
     let made =
         parameters::values(template.section("Parameters"), &[], &nothing).unwrap_or_default();
     for (name, value) in made {
@@ -132,7 +132,7 @@ async fn original(cx: &Context, asked: &Asked, stack: Option<&Stack>) -> Result<
     }
 }
 
-/// Returns the refusal of an SSM parameter that does not exist. Change sets have another text.
+/// Returns the error for a nonexistent SSM parameter. Change sets use a different message.
 fn unknown(name: &str, value: &str, is_stack: bool) -> Error {
     invalid(match is_stack {
         true => {
@@ -142,7 +142,7 @@ fn unknown(name: &str, value: &str, is_stack: bool) -> Error {
     })
 }
 
-/// Checks a template. A resource that does not exist by its condition may be of any type.
+/// Checks a template. A resource whose condition is false may be of any type.
 fn check(
     cx: &Context,
     stack: Option<&Stack>,
@@ -172,8 +172,8 @@ fn missing(capability: &str) -> Error {
     Error::new(codes::INSUFFICIENT_CAPABILITIES, text)
 }
 
-/// Reads the SSM parameter that a value names, if its type asks for that. Returns `false` if there is
-/// none.
+/// Reads the SSM parameter that a value names, if its type requires that. Returns `false` if there
+/// is none.
 async fn read_parameter(
     cx: &Context,
     rules: &serde_json::Value,

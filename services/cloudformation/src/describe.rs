@@ -1,4 +1,4 @@
-//! The operations that show stacks and their resources.
+//! The operations that describe stacks and their resources.
 
 use hearth_kit::{Context, Error, Found, page, timestamp};
 
@@ -48,7 +48,7 @@ fn output(output: Output) -> ShownOutput {
 }
 
 fn shown(stack: Stack) -> ShownStack {
-    // During the first operation, the stack has the parameters that it will have.
+    // During the first operation, the stack reports the operation's target parameters.
     let running = stack.operation.as_ref().map(|operation| &operation.target);
     let is_new = stack.current == Definition::default();
     let definition = running.filter(|_| is_new).unwrap_or(&stack.current).clone();
@@ -137,7 +137,7 @@ fn summary(stack: Stack) -> StackSummary {
     }
 }
 
-/// Lists stacks, also deleted ones.
+/// Lists stacks, including deleted ones.
 pub(crate) async fn list_stacks(
     cx: &Context,
     input: ListStacksInput,

@@ -50,7 +50,8 @@ impl Run<'_> {
         Ok(desired)
     }
 
-    /// Checks that a new resource would not overwrite one of another stack, or one outside of stacks.
+    /// Checks that a new resource would not overwrite a resource of another stack, or an unmanaged
+    /// one.
     async fn check_absent(
         &self,
         change: &Change,

@@ -1,11 +1,11 @@
 //! The stored documents of stacks.
 //!
 //! A stack is one document. Its resources and its events are documents of their own, and long texts
-//! are compressed and cut into parts. Every step of an operation is stored before and after it is
-//! done, so that another gateway can go on with the operation.
+//! are compressed and split into parts. Every step of an operation is stored before and after it is
+//! done, so that another gateway can resume the operation.
 //!
-//! Templates, parameters, outputs and attributes may have secrets, and services quote inputs in their
-//! errors. So all of these are in the secret parts of the documents.
+//! Templates, parameters, outputs and attributes may have secrets, and services quote inputs in
+//! their errors. So all of these are in the secret parts of the documents.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +19,7 @@ use crate::drift::{Detection, Drift};
 use crate::parameters::Parameter;
 use crate::text::Text;
 
-/// A stack. Its document has the name of the stack, and after its deletion the id.
+/// A stack. Its document is named after the stack, or after its id once it is deleted.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Stack {
     /// The stack's ARN.
@@ -31,7 +31,7 @@ pub(crate) struct Stack {
     pub(crate) reason: Option<String>,
     pub(crate) times: Times,
     pub(crate) settings: Settings,
-    /// The definition of the last operation that was complete.
+    /// The definition of the last completed operation.
     pub(crate) current: Definition,
     /// The running operation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -41,8 +41,8 @@ pub(crate) struct Stack {
     /// Id of the change set that was executed last.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) change_set: Option<String>,
-    /// The request of the Cloud Control API that the stack stands for. No other operation shows such a
-    /// stack.
+    /// The Cloud Control API request that this stack represents. Such a stack is hidden from all
+    /// other operations.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) request: Option<Request>,
     /// The last drift detections, the newest last.
@@ -56,17 +56,17 @@ pub(crate) struct Request {
     /// The type: `AWS::Lambda::Function`.
     pub(crate) kind: String,
     pub(crate) action: Kind,
-    /// The identifier of the resource. A new one has it at the end.
+    /// The identifier of the resource. A new resource gets it on completion.
     pub(crate) identifier: String,
-    /// The digest of the request, so that the same token cannot stand for two.
+    /// The digest of the request, so that the same token cannot be reused for a different request.
     #[serde(default)]
     pub(crate) digest: String,
     pub(crate) is_cancelled: bool,
-    /// The reason of the first failure.
+    /// The reason for the first failure.
     pub(crate) failure: Option<String>,
 }
 
-/// The times of a stack, in milliseconds since 1970.
+/// The stack's timestamps, in milliseconds since 1970.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Times {
     pub(crate) created_ms: u64,
@@ -87,8 +87,8 @@ pub(crate) struct Settings {
     pub(crate) disable_rollback: bool,
     /// `DELETE`: a failed creation leaves no stack.
     pub(crate) on_failure: Option<String>,
-    /// Scheme and host by which the last caller reached the cluster. Addresses of functions and APIs
-    /// begin with it.
+    /// Scheme and host by which the last caller reached the cluster. Function and API URLs start
+    /// with it.
     pub(crate) origin: String,
     /// The ids of the stack that this one is nested in, and of the outermost one.
     pub(crate) parent: Option<(String, String)>,
@@ -113,8 +113,7 @@ pub(crate) struct Definition {
     pub(crate) parameters: BTreeMap<String, Parameter>,
     pub(crate) capabilities: Vec<String>,
     pub(crate) tags: BTreeMap<String, String>,
-    /// The identifiers of the resources that exist already and become part of the stack, by their
-    /// logical ids.
+    /// The identifiers of the resources to import, by their logical ids.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) imports: BTreeMap<String, Map<String, Value>>,
 }
@@ -135,14 +134,14 @@ pub(crate) struct Operation {
     pub(crate) kind: Kind,
     /// The definition that the stack gets.
     pub(crate) target: Definition,
-    /// Whether the stack goes back to its current definition.
+    /// Whether the stack is rolling back to its current definition.
     #[serde(default)]
     pub(crate) is_rollback: bool,
     #[serde(default)]
     pub(crate) is_cancelled: bool,
     #[serde(default)]
     pub(crate) disable_rollback: bool,
-    /// ARN of the role or user that asked for the operation. Empty for the account itself.
+    /// ARN of the role or user that requested the operation. Empty for the account itself.
     #[serde(default)]
     pub(crate) caller: String,
     /// The tags and the source identity of the caller's session.
@@ -153,10 +152,10 @@ pub(crate) struct Operation {
     pub(crate) skipped: Vec<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) token: Option<String>,
-    /// The gateway that carries the operation out. Empty: none yet.
+    /// The gateway that runs the operation. Empty if there is none yet.
     #[serde(default)]
     pub(crate) owner: String,
-    /// A number that the owner increases every few seconds.
+    /// A heartbeat counter that the owner increments every few seconds.
     #[serde(default)]
     pub(crate) beat: u64,
     pub(crate) started_ms: u64,
@@ -188,14 +187,14 @@ impl Stored for Stack {
 }
 
 impl Operation {
-    /// Whether the operation makes existing resources part of the stack.
+    /// Whether the operation imports existing resources into the stack.
     pub(crate) fn is_import(&self) -> bool {
         !self.target.imports.is_empty()
     }
 }
 
-/// Every gateway knows all stacks, so that it finds operations that no gateway carries out. It does not
-/// know their secret members, such as the values of outputs.
+/// Every gateway watches all stacks, so that it finds operations that no gateway is running. It
+/// does not see their secret members, such as the values of outputs.
 impl Watched for Stack {
     type View = Self;
 
@@ -205,7 +204,7 @@ impl Watched for Stack {
 }
 
 impl Stack {
-    /// Returns the unique part of the id, with which the names of the stack's documents begin.
+    /// Returns the unique part of the id, which prefixes the names of the stack's documents.
     pub(crate) fn unique(&self) -> &str {
         self.id.rsplit('/').next().unwrap_or_default()
     }
@@ -245,17 +244,17 @@ pub(crate) struct Resource {
     /// The physical resource that was replaced. It exists until the operation is complete.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) replaced: Option<Physical>,
-    /// The resources that were made before this one.
+    /// The resources that were created before this one.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) depends_on: Vec<String>,
-    /// The policy for the end of the resource: `Delete` or `Retain`.
+    /// The deletion policy: `Delete` or `Retain`.
     #[serde(default)]
     pub(crate) on_delete: String,
     #[serde(default)]
     pub(crate) on_replace: String,
-    /// A random text for names and idempotency. Each new physical resource has its own.
+    /// A random string for names and idempotency. Each new physical resource has its own.
     pub(crate) token: String,
-    /// Whether no other resource had the name of the template when the step began.
+    /// Whether the name from the template was unused when the step started.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_name_free: bool,
     /// The result of the last drift detection since the last change.
@@ -268,7 +267,7 @@ impl Stored for Resource {
     const SECRET: &'static [&'static str] = &["physical", "replaced", "reason", "drift"];
 }
 
-/// An event of a stack. The names of documents are in the order of time, the newest first.
+/// An event of a stack. Document names sort by time, newest first.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Event {
     pub(crate) id: String,
@@ -305,7 +304,7 @@ pub(crate) struct ChangeSet {
     pub(crate) kind: Kind,
     pub(crate) target: Definition,
     pub(crate) settings: Settings,
-    /// The changes as answers have them: a list in JSON.
+    /// The changes in response format, as a JSON list.
     pub(crate) changes: Text,
 }
 

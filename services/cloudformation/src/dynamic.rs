@@ -14,7 +14,8 @@ const BEGIN: &str = "{{resolve:";
 const END: &str = "}}";
 /// "You can include up to 60 dynamic references in a stack template."
 const REFERENCES_MAX: usize = 60;
-/// The most references of one resource, with repeated ones. Each may insert 64 KB. The limit is ours.
+/// The maximum number of references per resource, including repeats. Each may insert 64 KB. The
+/// limit is Hearth's own.
 const RESOURCE_REFERENCES_MAX: usize = 200;
 
 /// Whether a value has a reference.
@@ -71,7 +72,7 @@ async fn replace(cx: &Context, mut text: String) -> Result<String, Failure> {
         };
         let value = read(cx, &text[begin + BEGIN.len()..end]).await?;
         text.replace_range(begin..end + END.len(), &value);
-        // A value is not searched again.
+        // A substituted value is not scanned again.
         from = begin + value.len();
     }
     Ok(text)

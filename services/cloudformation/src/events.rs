@@ -8,9 +8,9 @@ use crate::run::new;
 use crate::stacks::find;
 use crate::text::Text;
 
-/// The numbers that events of one millisecond may have.
+/// The number of event sequence numbers per millisecond.
 pub(crate) const PER_MS: u64 = 1_000;
-/// Events in a page.
+/// The number of events per page.
 const PAGE: usize = 100;
 
 /// Returns the name of an event's document. Names of newer events come first.
@@ -27,17 +27,17 @@ fn number(document: &str) -> u64 {
 /// Returns the number of a stack's last event.
 ///
 /// # Errors
-/// The controllers do not answer.
+/// The controllers do not respond.
 pub(crate) async fn last(cx: &Context, unique: &str) -> Result<u64, Error> {
     let (found, _) = cx.scan::<Event>(&format!("{unique}/"), None, 1).await?;
     Ok(found.first().map_or(0, |newest| number(&newest.name)))
 }
 
-/// Moves a deleted stack, with its last event, to where only its id finds it. The data that belongs
-/// to the stack goes first, so nothing is left over if the gateway dies.
+/// Moves a deleted stack, with its last event, to a document that is only found by its id. The data
+/// that belongs to the stack is deleted first, so nothing is left over if the gateway dies.
 ///
 /// # Errors
-/// The controllers do not answer.
+/// The controllers do not respond.
 pub(crate) async fn bury(
     cx: &Context,
     name: &str,

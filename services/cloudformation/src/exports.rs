@@ -15,11 +15,11 @@ use crate::run::Run;
 use crate::scope::Scope;
 use crate::template::Template;
 
-/// Returns the values of all exports of the account by name. This gateway knows the stacks that export
-/// something, and the controllers have the values.
+/// Returns the values of all exports of the account by name. This gateway knows the stacks that
+/// export something, and the controllers have the values.
 ///
 /// # Errors
-/// The controllers do not answer.
+/// The controllers do not respond.
 pub(crate) async fn all(cx: &Context) -> Result<BTreeMap<String, String>, Error> {
     let mut stacks = cx.platform.mirror().all::<Stack>(cx.account(), "");
     stacks.retain(|(_, stack)| stack.outputs.iter().any(|output| output.export.is_some()));
@@ -55,8 +55,8 @@ pub(crate) async fn list_exports(
     })
 }
 
-/// Returns the names of the stacks that import each value. A running operation counts with both of
-/// its templates.
+/// Returns the names of the stacks that import each value. For a running operation, both templates
+/// are considered.
 async fn importers(cx: &Context) -> Result<BTreeMap<String, BTreeSet<String>>, Error> {
     let mut stacks = Vec::new();
     cx.each("", |found: Found<Stack>| stacks.push(found.value))

@@ -7,10 +7,10 @@ use serde_json::{Map, Value};
 
 use crate::functions::{Output, text};
 
-/// The most members that one template may get. The limit is ours.
+/// The maximum number of members that loops may generate per template. The limit is Hearth's own.
 const MEMBERS_MAX: usize = 10_000;
 
-/// The room that the loops of a template have left.
+/// The remaining budget of a template's loops.
 struct Room<'a> {
     members: usize,
     output: &'a Output,
@@ -28,7 +28,7 @@ impl Room<'_> {
 /// Repeats the members of all loops in a value. `items` resolves a collection.
 ///
 /// # Errors
-/// AWS's text about a loop that is wrong.
+/// AWS's message for an invalid loop.
 pub(crate) fn expand(
     value: &Value,
     items: &dyn Fn(&Value) -> Result<Vec<Value>, String>,

@@ -1,5 +1,6 @@
-//! The functions of templates, such as `Ref` and `Fn::Sub`. Everything that they need is an argument.
-//! Source: <https://docs.aws.amazon.com/AWSCloudFormation/latest/TemplateReference/intrinsic-function-reference.html>
+//! Intrinsic functions, such as `Ref` and `Fn::Sub`. All their inputs are passed as arguments.
+//! Source:
+//! <https://docs.aws.amazon.com/AWSCloudFormation/latest/TemplateReference/intrinsic-function-reference.html>
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,17 +10,18 @@ use hearth_core::bounded::{Allowance, json};
 pub(crate) use hearth_kit::cloudformation::{boolean, text};
 use serde_json::{Map, Value};
 
-/// The deepest nesting of functions. The limit is ours.
+/// The maximum nesting depth of functions. The limit is Hearth's own.
 const DEPTH_MAX: usize = 100;
 
-/// The longest text of `Fn::Sub`, which is the largest template. The limit is ours.
+/// The maximum length of an `Fn::Sub` result, equal to the maximum template size. The limit is
+/// Hearth's own.
 const TEXT_MAX_BYTES: usize = 1 << 20;
 
-/// The most bytes of all results of functions, loops and includes in one pass over a template. The
-/// limit is ours. "The maximum size of a processed template is 1 MB."
+/// The maximum total bytes of all results of functions, loops and includes in one pass over a
+/// template. The limit is Hearth's own. "The maximum size of a processed template is 1 MB."
 const OUTPUT_MAX_BYTES: usize = 10 << 20;
 
-/// The memory that the results of a template's functions may still take.
+/// The remaining memory budget for the results of a template's functions.
 #[derive(Debug)]
 pub(crate) struct Output(Allowance);
 
@@ -50,7 +52,7 @@ type Resolved = Result<Option<Value>, Unresolved>;
 pub(crate) enum Unresolved {
     /// The resource does not exist yet.
     Waits(String),
-    /// The template is wrong. The text is for the user.
+    /// The template is invalid. The message is for the user.
     Wrong(String),
 }
 
@@ -132,7 +134,7 @@ fn at(value: &Value, known: &dyn Known, left: usize) -> Resolved {
     }
 }
 
-/// Returns the function of an object with this one member.
+/// Returns the intrinsic function call, if it is the object's only member.
 pub(crate) fn function(members: &Map<String, Value>) -> Option<(&str, &Value)> {
     let (name, argument) = members.iter().next().filter(|_| members.len() == 1)?;
     let is_condition = name == "Condition" && argument.is_string();
@@ -363,7 +365,7 @@ fn substitute(argument: &Value, known: &dyn Known, left: usize) -> Result<String
     Ok(out + rest)
 }
 
-/// Refuses a text that nested functions let grow.
+/// Rejects a string that nested functions made too long.
 fn check_length(text: &str) -> Result<(), Unresolved> {
     match text.len() > TEXT_MAX_BYTES {
         true => Err(wrong(
@@ -398,8 +400,8 @@ fn find_in_map(argument: &Value, known: &dyn Known, left: usize) -> Resolved {
     }
 }
 
-/// Returns properties whose numbers and booleans are texts, as custom resources and change sets have
-/// them.
+/// Converts the numbers and booleans in properties to strings, as custom resources and change sets
+/// have them.
 pub(crate) fn strings(properties: &Map<String, Value>) -> Map<String, Value> {
     fn one(value: &Value) -> Value {
         match value {

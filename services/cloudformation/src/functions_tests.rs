@@ -83,7 +83,7 @@ fn functions_have_the_documented_values() {
             json!({"Fn::And": [{"Condition": "Yes"}, {"Fn::Not": [{"Fn::Equals": ["a", "b"]}]}]}),
             json!(true),
         ),
-        // `Condition` in a policy is no function.
+        // `Condition` in a policy is not a function.
         (
             json!({"Condition": {"StringEquals": {"a": "b"}}}),
             json!({"Condition": {"StringEquals": {"a": "b"}}}),

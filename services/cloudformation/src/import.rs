@@ -1,4 +1,4 @@
-//! Resources that exist already and become part of a stack. Source:
+//! Importing existing resources into a stack. Source:
 //! <https://docs.aws.amazon.com/AWSCloudFormation/latest/UserGuide/import-resources.html>
 
 use std::collections::BTreeMap;
@@ -47,8 +47,8 @@ fn identifier(schema: &Schema, properties: &Map<String, Value>) -> Map<String, V
     given.filter(|(_, value)| !value.is_null()).collect()
 }
 
-/// The types whose services may make a resource for a gateway that dies before it learns of that. The
-/// journal knows what the other services made.
+/// The types whose service may create a resource without the gateway finding out, if the gateway
+/// dies. For the other services, the journal records what was created.
 const CLAIMED: [&str; 4] = [
     "AWS::DynamoDB::Table",
     "AWS::Kinesis::Stream",
@@ -69,7 +69,8 @@ pub(crate) async fn is_free(cx: &Context, kind: &str, properties: &Map<String, V
 /// Checks that no new resource of a change set exists already under the name in the template.
 ///
 /// # Errors
-/// One exists. The request must name it, because the other resources of the template are new.
+/// One exists. The request must list it for import, because the other resources of the template are
+/// new.
 pub(crate) async fn check_free(cx: &Context, changes: &[Change]) -> Result<(), Error> {
     for change in changes.iter().filter(|change| change.action == "Add") {
         let properties = change.after.as_ref().and_then(Value::as_object);

@@ -1,11 +1,11 @@
-//! AWS CloudFormation: stacks of resources, made from templates.
+//! AWS CloudFormation: stacks of resources, created from templates.
 //!
-//! A request checks the whole template and stores what is to be done. A gateway then carries it out
-//! (`work`), step by step, and another gateway goes on if it dies.
+//! A request checks the whole template and stores what is to be done. A gateway then executes it
+//! (`work`), step by step, and another gateway resumes if it dies.
 //!
 //! - `template`, `functions`, `parameters`, `scope`: templates, as pure rules.
 //! - `macros`, `serverless`, `foreach`: transforms.
-//! - `steps`: the decisions of an operation. `run` does what they say, `work` finds operations.
+//! - `steps`: the decisions of an operation. `run` executes them, `work` finds operations.
 //! - `desired`, `ownership`, `cleanup`: the state that a resource gets, and what may be deleted.
 //! - `types`: CloudFormation's own resource types. The others are in their services.
 //! - `drift`: the differences between a template and its resources.
@@ -111,7 +111,7 @@ pub fn service() -> Service {
         .on(templates::validate_template)
 }
 
-/// Returns the refusal of a request or of a template.
+/// Returns the validation error for a request or a template.
 fn invalid(text: impl Into<String>) -> Error {
     Error::new(codes::VALIDATION, text)
 }

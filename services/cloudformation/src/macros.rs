@@ -1,6 +1,7 @@
-//! The transforms of templates: `AWS::Include`, `AWS::LanguageExtensions`, the one of SAM, and macros
-//! of the account. A macro is a function that gets a part of a template and answers with another one.
-//! Source: <https://docs.aws.amazon.com/AWSCloudFormation/latest/UserGuide/template-macros-overview.html>
+//! The transforms of templates: `AWS::Include`, `AWS::LanguageExtensions`, the SAM transform, and
+//! macros of the account. A macro is a function that receives a template fragment and returns its
+//! replacement. Source:
+//! <https://docs.aws.amazon.com/AWSCloudFormation/latest/UserGuide/template-macros-overview.html>
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
@@ -21,9 +22,10 @@ use hearth_kit::cloudformation::Job;
 
 /// The transform of SAM.
 pub(crate) const SERVERLESS: &str = "AWS::Serverless-2016-10-31";
-/// The prefix of AWS's own transforms. No macro of an account stands in for one that Hearth lacks.
+/// The prefix of AWS's own transforms. An account's macro cannot substitute for one that Hearth
+/// lacks.
 const RESERVED_PREFIX: &str = "AWS::";
-/// The deepest nesting of transforms in a template.
+/// The maximum nesting depth of transforms in a template.
 const DEPTH_MAX: usize = 50;
 
 /// A macro of the account, by its name.
@@ -101,7 +103,7 @@ pub(crate) async fn delete(job: &Job<'_>) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Whether a template has transforms, at its top or inside.
+/// Whether a template has transforms, top-level or nested.
 pub(crate) fn has_any(template: &Template) -> bool {
     fn inside(value: &Value) -> bool {
         match value {
@@ -115,10 +117,10 @@ pub(crate) fn has_any(template: &Template) -> bool {
     !template.root()["Transform"].is_null() || inside(template.root())
 }
 
-/// Carries out all transforms of a template.
+/// Applies all transforms of a template.
 ///
 /// # Errors
-/// A transform fails, or Hearth does not have it.
+/// A transform fails, or Hearth does not support it.
 pub(crate) async fn process(
     cx: &Context,
     template: &Template,
@@ -142,7 +144,7 @@ pub(crate) async fn process(
     if let Value::Object(members) = &mut root {
         members.remove("Transform");
     }
-    // Language extensions come first: they may repeat resources of SAM.
+    // Language extensions come first: they may repeat SAM resources.
     let is_language = |one: &&Value| one.as_str() == Some("AWS::LanguageExtensions");
     let (first, others): (Vec<&Value>, Vec<&Value>) = declared.iter().partition(is_language);
     for transform in first.into_iter().chain(others) {
@@ -167,7 +169,7 @@ struct Run<'a> {
     output: Output,
 }
 
-/// Transforms run before the resources exist, so that they know parameters alone.
+/// Transforms run before the resources exist, so they can only resolve parameters.
 impl Known for Run<'_> {
     fn reference(&self, name: &str) -> Result<Option<Value>, Unresolved> {
         let value = match name {
@@ -209,7 +211,7 @@ impl Known for Run<'_> {
 }
 
 impl Run<'_> {
-    /// Carries out the transforms inside of a value, the innermost first.
+    /// Applies the transforms inside a value, innermost first.
     fn inside(
         &self,
         value: Value,
@@ -265,7 +267,7 @@ impl Run<'_> {
         }
     }
 
-    /// Resolves the functions that `AWS::LanguageExtensions` brings, wherever they stand.
+    /// Resolves the functions that `AWS::LanguageExtensions` adds, wherever they appear.
     fn extended(&self, value: Value) -> Value {
         match value {
             Value::Array(items) => items.into_iter().map(|item| self.extended(item)).collect(),
@@ -283,7 +285,7 @@ impl Run<'_> {
         }
     }
 
-    /// Carries out one transform on a part of the template.
+    /// Applies one transform to a template fragment.
     async fn one(&self, name: &str, own: Value, fragment: Value) -> Result<Value, Error> {
         match name {
             "AWS::Include" => self.include(&own, fragment).await,

@@ -16,9 +16,9 @@ use hearth_kit::cloudformation::Job;
 
 pub(crate) const TYPE: &str = "AWS::CloudFormation::Stack";
 const LOOK_EVERY: Duration = Duration::from_millis(200);
-/// The longest operation: a day.
+/// The maximum number of polls, which bounds an operation to one day.
 const LOOKS_MAX: u32 = 432_000;
-/// The number of events that are searched for the reason of a failure.
+/// The number of events that are searched for the reason for a failure.
 const EVENTS_MAX: usize = 500;
 const CAPABILITIES: [&str; 3] = [
     "CAPABILITY_IAM",
@@ -79,7 +79,7 @@ pub(crate) async fn update(job: &Job<'_>) -> Result<Physical, Failure> {
         tags: Some(tags(job)),
         ..UpdateStackInput::default()
     };
-    // A gateway that died may have begun the same update.
+    // A gateway that died may have started the same update.
     let current = idle(job.cx, &name).await?;
     if current.is_some_and(|stack| stack.status == "UPDATE_ROLLBACK_FAILED") {
         let input = ContinueUpdateRollbackInput {
@@ -102,7 +102,7 @@ pub(crate) async fn update(job: &Job<'_>) -> Result<Physical, Failure> {
     }
 }
 
-/// Gives a nested stack its stored definition back. The object at its URL may have changed since.
+/// Restores a nested stack's stored definition. The object at its URL may have changed since.
 async fn roll_back(job: &Job<'_>, name: &str) -> Result<Physical, Failure> {
     let updated = idle(job.cx, name).await?;
     if let Some(stack) = updated.filter(|stack| stack.status == "UPDATE_COMPLETE")
@@ -145,7 +145,8 @@ pub(crate) async fn clean_up(cx: &Context, id: &str) -> Result<(), Error> {
     Ok(())
 }
 
-/// Waits until a stack has no operation, and returns it. It is still busy after the longest wait.
+/// Waits until a stack has no operation, and returns it. On timeout, the returned stack is still
+/// busy.
 async fn idle(cx: &Context, name: &str) -> Result<Option<Stack>, Error> {
     let mut stack = None;
     for _ in 0..LOOKS_MAX {

@@ -1,4 +1,4 @@
-//! Notices about stacks on the account's default bus. Rules can react to them. Source: "Event detail
+//! Stack notifications on the account's default bus. Rules can react to them. Source: "Event detail
 //! reference for CloudFormation" of AWS's guide.
 
 use hearth_kit::Context;
@@ -7,8 +7,8 @@ use serde_json::json;
 
 use crate::documents::{Event, Stack};
 
-/// Puts a stored event of a stack on the default bus. The stack goes on without the notice if the
-/// bus does not take it.
+/// Publishes a stored stack event to the default bus. If the bus rejects it, the operation
+/// continues without the notification.
 pub(crate) async fn announce(cx: &Context, stack: &Stack, event: &Event) {
     // Requests of the Cloud Control API have no stack of their own.
     if stack.request.is_some() {

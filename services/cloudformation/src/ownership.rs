@@ -1,4 +1,4 @@
-//! The parts of services that the resources of a stack own. Two logical resources can stand for the
+//! The parts of services that the resources of a stack own. Two logical resources can refer to the
 //! same thing, for example during an update that renames one. The deletion of the old one must then
 //! leave that thing alone.
 

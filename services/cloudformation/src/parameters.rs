@@ -12,7 +12,7 @@ use crate::functions::{boolean, text};
 use crate::invalid;
 use crate::model::Parameter as Given;
 
-/// The prefix of types whose values are names of SSM parameters.
+/// The prefix of parameter types whose values are names of SSM parameters.
 const OF_SSM: &str = "AWS::SSM::Parameter::Value<";
 
 /// The value of a parameter.
@@ -23,7 +23,7 @@ pub(crate) struct Parameter {
     /// The value of the SSM parameter that `value` names.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) resolved: Option<String>,
-    /// Whether answers show asterisks instead of the value.
+    /// Whether responses show asterisks instead of the value.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_hidden: bool,
     /// Whether `Ref` gives a list.
@@ -47,7 +47,7 @@ impl Parameter {
             .collect()
     }
 
-    /// Returns the text for answers.
+    /// Returns the value as displayed in responses.
     pub(crate) fn shown(&self) -> String {
         match self.is_hidden {
             true => "****".to_owned(),
@@ -56,7 +56,7 @@ impl Parameter {
     }
 }
 
-/// Returns the name of the SSM parameter that has the value, if the type asks for one.
+/// Returns the name of the SSM parameter that has the value, if the type requires one.
 pub(crate) fn ssm_name<'p>(declared: &Value, parameter: &'p Parameter) -> Option<&'p str> {
     let kind = declared.get("Type").and_then(Value::as_str)?;
     kind.starts_with(OF_SSM).then_some(parameter.value.as_str())

@@ -1,4 +1,4 @@
-//! The changes that a new definition makes to a stack, without making them.
+//! Computes the changes that a new definition would make to a stack, without applying them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
@@ -17,7 +17,7 @@ use crate::template::{Declared, Template, resolve_properties};
 use crate::{exports, invalid};
 use hearth_kit::cloudformation::{ResourceType, StackFacts};
 
-/// The text for a value that is known after the change alone.
+/// The placeholder for a value that is only known after the change.
 pub(crate) const UNKNOWN: &str = "{{changeSet:KNOWN_AFTER_APPLY}}";
 
 /// A change of one resource.
@@ -30,7 +30,7 @@ pub(crate) struct Change {
     pub(crate) physical_id: Option<String>,
     /// `True` or `False`, for a modification.
     pub(crate) replacement: Option<String>,
-    /// The end of the physical resource: `Delete` or `ReplaceAndDelete`, for example.
+    /// What happens to the physical resource: `Delete` or `ReplaceAndDelete`, for example.
     pub(crate) policy: Option<String>,
     pub(crate) details: Vec<Detail>,
     /// The properties before and after the change.
@@ -58,7 +58,7 @@ pub(crate) struct Detail {
 /// Whether a definition differs in something other than the properties of resources.
 ///
 /// # Errors
-/// The controllers do not answer.
+/// The controllers do not respond.
 pub(crate) async fn is_new(
     cx: &Context,
     stack: &Stack,
@@ -99,7 +99,7 @@ pub(crate) async fn is_new(
 /// Returns the changes of all resources, by name.
 ///
 /// # Errors
-/// A function of the template is wrong, or the controllers do not answer.
+/// A function of the template is invalid, or the controllers do not respond.
 pub(crate) async fn changes(
     cx: &Context,
     stack: &Stack,
@@ -198,7 +198,7 @@ impl Preview<'_> {
         dependencies: &BTreeMap<String, BTreeSet<String>>,
     ) -> Result<Vec<Change>, Error> {
         let (mut found, mut done) = (Vec::<Change>::new(), BTreeSet::new());
-        // The resources with another physical resource, and those that change in place.
+        // The resources that get a new physical resource, and those that are updated in place.
         let (mut fresh, mut changed) = (BTreeSet::new(), BTreeSet::new());
         loop {
             let next = ready(dependencies, &done, &BTreeSet::new());
@@ -299,7 +299,7 @@ impl Preview<'_> {
         }))
     }
 
-    /// Returns the parameters and resources from which a property gets another value.
+    /// Returns the parameters and resources that cause a property's value to change.
     fn causes(
         &self,
         declared: &Declared<'_>,
@@ -423,7 +423,7 @@ fn possible(
     properties.into_iter().flatten().filter_map(one).collect()
 }
 
-/// Returns changes as the text that a change set stores.
+/// Serializes changes for storage in a change set.
 pub(crate) fn stored(changes: &[Change]) -> String {
     json!(changes).to_string()
 }

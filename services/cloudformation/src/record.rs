@@ -14,16 +14,16 @@ use crate::run::{Change, Run, new};
 use crate::steps::Wanted;
 use hearth_kit::cloudformation::ResourceType;
 
-/// The longest property that is kept as an attribute. The limit is ours.
+/// The longest property that is kept as an attribute. The limit is Hearth's own.
 const ATTRIBUTE_MAX_BYTES: usize = 256;
-/// The longest text of a failure that is stored. The limit is ours: services may quote whole inputs,
-/// and a document that is too long would keep the operation from ending.
+/// The maximum length of a stored failure message. The limit is Hearth's own: services may quote
+/// whole inputs, and a document that is too long would keep the operation from completing.
 const REASON_MAX_BYTES: usize = 4_096;
 /// The parts of a reason around the message and before the code.
 const RETURNED: &str = "Resource handler returned message: ";
 const CODE: &str = "HandlerErrorCode: ";
 
-/// Returns the code for a failure that resource handlers have. Source:
+/// Returns the resource handler error code for a failure. Source:
 /// <https://docs.aws.amazon.com/cloudformation-cli/latest/userguide/resource-type-test-contract-errors.html>
 fn handler_code(failure: &Failure) -> &'static str {
     let has = |part: &str| failure.code.contains(part);
@@ -41,7 +41,7 @@ fn handler_code(failure: &Failure) -> &'static str {
     }
 }
 
-/// Cuts the text of a failure to the length that is stored.
+/// Truncates a failure message to the stored length.
 pub(crate) fn cut(mut text: String) -> String {
     text.truncate(text.floor_char_boundary(REASON_MAX_BYTES));
     text
@@ -58,13 +58,13 @@ pub(crate) fn parts_of(reason: &str) -> (&str, &str) {
     parts.unwrap_or(whole)
 }
 
-/// Adds the short properties of a resource to its attributes, since `Fn::GetAtt` knows both.
+/// Adds the short properties of a resource to its attributes, since `Fn::GetAtt` can read both.
 fn with_properties(mut made: Physical, properties: &Map<String, Value>) -> Physical {
     for (name, value) in properties {
         let given = text(value);
         let is_short =
             !value.is_object() && !value.is_array() && given.len() <= ATTRIBUTE_MAX_BYTES;
-        // A dynamic reference stays one, unless the type itself reports the value.
+        // A dynamic reference stays unresolved, unless the type itself reports the value.
         let is_reported = made.attributes.contains_key(name) && given.contains("{{resolve:");
         if is_short && !is_reported {
             made.attributes.insert(name.clone(), value.clone());
@@ -75,7 +75,7 @@ fn with_properties(mut made: Physical, properties: &Map<String, Value>) -> Physi
 
 impl Run<'_> {
     /// Returns the context for a change of a resource. The journal records everything that the
-    /// change creates. Another gateway can then delete those things and begin again. The types of
+    /// change creates. Another gateway can then delete those things and start over. The types of
     /// CloudFormation itself have their own methods.
     pub(crate) async fn journaling(
         &self,
@@ -107,7 +107,7 @@ impl Run<'_> {
         mut physical: Physical,
     ) -> Result<(), Error> {
         let (name, kind, mut resource) = (&change.name, change.kind, change.resource);
-        // The attributes of a custom resource are its function's alone.
+        // A custom resource's attributes come only from its function.
         if !kind.handlers.attributes.contains(&"*") {
             if let Wanted::Update(changed) = &change.wanted {
                 let is_removed =
@@ -201,14 +201,14 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Returns the reason of a failure in the form of AWS.
+    /// Formats a failure reason as AWS does.
     pub(crate) fn reason(&self, failure: &Failure) -> String {
         let (message, code) = (cut(failure.message.clone()), handler_code(failure));
         let id = &self.operation.id;
         format!("{RETURNED}\"{message}\" (RequestToken: {id}, {CODE}{code})")
     }
 
-    /// Notes that a resource cannot even be begun.
+    /// Records that a resource's change cannot even be started.
     pub(crate) async fn refuse(&self, name: &str, reason: &str) -> Result<(), Error> {
         let mut resource = self.resources().get(name).cloned().unwrap_or_default();
         let verb = if resource.physical.is_some() {
@@ -238,7 +238,7 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Stores an event alone.
+    /// Stores only an event.
     pub(crate) async fn event(
         &self,
         name: &str,

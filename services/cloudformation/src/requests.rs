@@ -1,5 +1,6 @@
-//! Changes of single resources, as the Cloud Control API makes them. Each is an operation on a stack
-//! with one resource, which only this module shows. So it has the same durable steps.
+//! Changes of single resources, as the Cloud Control API requests them. Each is an operation on a
+//! stack with one resource, which is only visible through this module. So it has the same durable
+//! steps.
 
 use std::collections::BTreeMap;
 
@@ -17,23 +18,23 @@ use crate::steps::Phase;
 use crate::text::Text;
 pub use hearth_kit::cloudformation::{ResourceState, Schema};
 
-/// The beginning of the stacks' names. Names of resources without one begin with it too.
+/// The prefix of the stack names. Generated resource names start with it too.
 const PREFIX: &str = "cloudcontrol";
 /// "Resource operation requests expire after 7 days."
 const REQUEST_KEPT_MS: u64 = 7 * 24 * 3_600_000;
 /// Deleted stacks are shown for 90 days.
 const STACK_KEPT_MS: u64 = 90 * 24 * 3_600_000;
-/// The documents that one transaction deletes.
+/// The number of documents deleted per transaction.
 const AT_ONCE: usize = 50;
 
 /// A change of a resource.
 #[derive(Clone, Debug)]
 pub enum Change {
-    /// A new resource gets these properties.
+    /// Creates a resource with these properties.
     Create(Map<String, Value>),
-    /// A resource that was read gets these properties.
+    /// Updates a previously read resource to these properties.
     Update(ResourceState, Map<String, Value>),
-    /// A resource that was read is deleted.
+    /// Deletes a previously read resource.
     Delete(ResourceState),
 }
 
@@ -56,10 +57,10 @@ pub struct Progress {
     pub failure: Option<(String, String)>,
 }
 
-/// Why a request is refused.
+/// Why a request is rejected.
 #[derive(Debug)]
 pub enum Refusal {
-    /// The token of the request stands for another one.
+    /// The request's token was already used for a different request.
     TokenConflict,
     /// Another error.
     Other(Error),
@@ -86,8 +87,8 @@ pub fn acting(cx: &Context, role: Option<&String>) -> Result<Context, Error> {
     }
 }
 
-/// Whether Hearth has a type, and whether its resources can be read. Only those can be changed without
-/// a stack.
+/// Whether Hearth supports a type, and whether its resources can be read. Only those can be changed
+/// without a stack.
 pub fn knows(cx: &Context, kind: &str) -> (bool, Option<&'static Schema>) {
     let schema = importable(cx, kind).map(|kind| &kind.schema);
     (cx.platform.resource_types().get(kind).is_some(), schema)
@@ -96,7 +97,7 @@ pub fn knows(cx: &Context, kind: &str) -> (bool, Option<&'static Schema>) {
 /// Reads a resource. `identifier` has the properties of its identifier.
 ///
 /// # Errors
-/// Those of the resource's service. A missing resource is `None`.
+/// The errors of the resource's service. A missing resource is `None`.
 pub async fn read(
     cx: &Context,
     kind: &str,
@@ -108,11 +109,11 @@ pub async fn read(
     }
 }
 
-/// Lists the resources of a type with some of their properties, and the token of the next page. `model`
-/// has the properties that lead to them.
+/// Lists the resources of a type with some of their properties, and the token of the next page.
+/// `model` has the properties that locate them.
 ///
 /// # Errors
-/// Those of the resources' service.
+/// The errors of the resources' service.
 pub async fn list(
     cx: &Context,
     kind: &str,
@@ -124,17 +125,17 @@ pub async fn list(
     }
 }
 
-/// Whether a change of a property needs a new resource.
+/// Whether changing a property requires replacing the resource.
 pub fn is_fixed(cx: &Context, kind: &str, property: &str) -> bool {
     let fixed = cx.platform.resource_types().get(kind);
     fixed.is_some_and(|kind| kind.is_replaced_by(property))
 }
 
-/// Begins a change. `token` is the caller's own id of the request, and a repeated request has the same
-/// one.
+/// Starts a change. `token` is the caller's own id of the request, and a repeated request has the
+/// same one.
 ///
 /// # Errors
-/// The properties are wrong, or the controllers do not answer.
+/// The properties are invalid, or the controllers do not respond.
 pub async fn begin(
     cx: &Context,
     (kind, change): (&str, Change),
@@ -202,7 +203,7 @@ pub async fn begin(
     }
 }
 
-/// Makes the stack that stands for a request.
+/// Builds the stack that represents a request.
 fn new_stack(cx: &Context, (unique, role): (&str, Option<String>), request: Request) -> Stack {
     Stack {
         id: cx.arn("cloudformation", &format!("request/{PREFIX}/{unique}")),
@@ -265,7 +266,7 @@ async fn template(
     prepare(cx, asked, None).await?.store(cx, unique).await
 }
 
-/// Returns the identifier of the resource that an operation made.
+/// Returns the identifier of the resource that an operation created.
 pub(crate) fn identifier(run: &Run<'_>) -> String {
     let Some(request) = &run.stack.request else {
         return String::new();
@@ -282,7 +283,7 @@ pub(crate) fn identifier(run: &Run<'_>) -> String {
     let declared = declared
         .and_then(|one| one.properties().as_object())
         .cloned();
-    // A name that the template lacks is the physical id.
+    // If the template has no name, the physical id is used.
     let own = schema
         .identifier
         .iter()
@@ -335,16 +336,16 @@ fn shown(stack: &Stack) -> Progress {
 /// Returns the progress of a request, or `None` if there is none with this id.
 ///
 /// # Errors
-/// The controllers do not answer.
+/// The controllers do not respond.
 pub async fn progress(cx: &Context, token: &str) -> Result<Option<Progress>, Error> {
     Ok(stack(cx, token).await?.as_ref().map(shown))
 }
 
-/// Returns a page of the requests that are wanted, the newest first. `None`: the token is not one of
-/// this list.
+/// Returns a page of the matching requests, newest first. Returns `None` if the token does not
+/// belong to this list.
 ///
 /// # Errors
-/// The controllers do not answer.
+/// The controllers do not respond.
 pub async fn requests(
     cx: &Context,
     (token, limit): (Option<&str>, usize),
@@ -371,7 +372,7 @@ pub async fn requests(
 /// Cancels a request that is not complete yet. Returns its progress.
 ///
 /// # Errors
-/// The controllers do not answer.
+/// The controllers do not respond.
 pub async fn cancel(cx: &Context, token: &str) -> Result<Option<Progress>, Error> {
     let name = format!("{PREFIX}/{token}");
     cx.update::<Stack, _>(&name, |found| {
@@ -389,7 +390,7 @@ pub async fn cancel(cx: &Context, token: &str) -> Result<Option<Progress>, Error
 /// Deletes what is left of old requests and of stacks that were deleted long ago.
 ///
 /// # Errors
-/// The controllers do not answer.
+/// The controllers do not respond.
 pub(crate) async fn forget(cx: &Context) -> Result<(), Error> {
     let now = cx.platform.unix_ms();
     let mut old = Vec::new();

@@ -1,4 +1,4 @@
-//! Resources that stacks do not make themselves: taken names, imports and custom resources.
+//! Resources that stacks do not create themselves: taken names, imports and custom resources.
 
 use std::sync::{Arc, LazyLock, Mutex};
 
@@ -15,10 +15,10 @@ use crate::functions::text;
 use crate::signals;
 use crate::tests::{call, settle};
 
-/// The requests that a test's server outside got: method and address.
+/// The requests that the test's external server received: method and URL.
 type Requests = Arc<Mutex<Vec<(Method, String)>>>;
 
-/// A platform whose functions answer as custom resources, with their properties as the data.
+/// A platform whose functions respond as custom resources, with their properties as the data.
 fn platform() -> (Context, Requests) {
     static LAMBDA: LazyLock<Model> = LazyLock::new(|| {
         Model::read(
@@ -161,7 +161,7 @@ fn stored_documents_have_no_secret_in_clear() {
         let check = async |step: &str| {
             let found = in_clear(&cx).await;
             assert!(found.contains("\"schema\""), "{step}: no documents");
-            // Long texts are compressed, and begin with this.
+            // Long texts are compressed, and start with this.
             for secret in ["hunter2", "H4sI"] {
                 assert!(!found.contains(secret), "{step}: {found}");
             }

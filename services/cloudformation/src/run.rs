@@ -1,5 +1,5 @@
-//! One operation on a stack: its steps are taken, and each is stored before and after it. So another
-//! gateway can go on where this one ended. The decisions are those of `steps`.
+//! Runs one operation on a stack. Each step is persisted before and after it runs, so another
+//! gateway can resume where this one stopped. `steps` makes the decisions.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,9 +22,9 @@ use crate::template::Template;
 use crate::{dynamic, import, nested, ownership};
 use hearth_kit::cloudformation::{Job, ResourceFuture, ResourceType, StackFacts, reconcile_tags};
 
-/// The most changes at the same time.
+/// The maximum number of concurrent changes.
 pub(crate) const CONCURRENT_MAX: usize = 24;
-/// The attempts of a change that may succeed later, and the first pause between them.
+/// The maximum attempts for a retryable change, and the initial backoff.
 const ATTEMPTS: u32 = 6;
 const FIRST_PAUSE: Duration = Duration::from_millis(250);
 /// The reason in the event about a replacement.
@@ -52,7 +52,7 @@ pub(crate) type Step<'a> =
 /// The change of one resource, with everything that it needs.
 pub(crate) struct Change {
     pub(crate) name: String,
-    /// Whether another gateway has begun the change.
+    /// Whether another gateway has started the change.
     pub(crate) is_interrupted: bool,
     pub(crate) kind: &'static ResourceType,
     declared_kind: String,
@@ -63,7 +63,7 @@ pub(crate) struct Change {
 }
 
 impl Run<'_> {
-    /// Makes and changes the resources of the template. Returns those that failed.
+    /// Creates and updates the resources of the template. Returns those that failed.
     pub(crate) async fn bring(&self) -> Result<Failures, Error> {
         let scope_error = |error| vec![(String::new(), reason(error))];
         let dependencies = match self.dependencies() {
@@ -129,7 +129,7 @@ impl Run<'_> {
         !self.operation.is_rollback && operation.is_some_and(|operation| operation.is_cancelled)
     }
 
-    /// Returns the resources that exist by their conditions, with those that each depends on.
+    /// Returns the resources whose conditions hold, each with its dependencies.
     pub(crate) fn dependencies(&self) -> Result<BTreeMap<String, BTreeSet<String>>, Unresolved> {
         let physical = BTreeMap::new();
         let scope = self.scope(&physical, false);
@@ -178,7 +178,7 @@ impl Run<'_> {
         made.collect()
     }
 
-    /// Returns the change that a resource needs. `None`: it is as it should be.
+    /// Returns the change that a resource needs. Returns `None` if it is up to date.
     fn change(&self, name: &str) -> Result<Option<Change>, Unresolved> {
         let Some(declared) = self.template.resource(name) else {
             return Ok(None);
@@ -260,7 +260,7 @@ impl Run<'_> {
         }
     }
 
-    /// Carries out a change. Returns the name, whether the steps could be stored, and the reason of a
+    /// Applies a change. Returns the name, whether the steps could be stored, and the reason for a
     /// failure.
     async fn carry_out(&self, change: Change) -> (String, Result<(), Error>, Option<String>) {
         let name = change.name.clone();
@@ -335,13 +335,13 @@ impl Run<'_> {
         }
     }
 
-    /// Returns the identifier of an existing resource that the change makes part of the stack.
+    /// Returns the identifier of an existing resource that the change imports into the stack.
     pub(crate) fn import(&self, change: &Change) -> Option<&Map<String, Value>> {
         let import = self.operation.target.imports.get(&change.name);
         import.filter(|_| change.wanted == Wanted::Create && !self.operation.is_rollback)
     }
 
-    /// Lets the service of a resource create or update it. After a failure, the resource records
+    /// Calls a resource's service to create or update it. After a failure, the resource records
     /// what the service may have by now.
     async fn act(
         &self,
@@ -391,7 +391,7 @@ impl Run<'_> {
         result
     }
 
-    /// Runs a change, and repeats it after failures that may pass.
+    /// Runs a change, and retries it after transient failures.
     pub(crate) async fn attempt<'j, T>(
         &self,
         job: &'j Job<'j>,
@@ -400,7 +400,7 @@ impl Run<'_> {
         let mut pause = FIRST_PAUSE;
         for _ in 1..ATTEMPTS {
             match act(job).await {
-                // A server does not get a missing feature by waiting.
+                // Retrying does not help if the server lacks the feature.
                 Err(failure) if failure.is_passing() && failure.status != 501 => {
                     self.cx.platform.wait(pause).await;
                     if let Some(journal) = &job.cx.journal {
@@ -420,7 +420,7 @@ impl Run<'_> {
     }
 }
 
-/// Makes a document without tags.
+/// Builds a document without tags.
 pub(crate) fn new<'a, T>(name: &'a str, value: &'a T) -> New<'a, T> {
     static NO_TAGS: BTreeMap<String, String> = BTreeMap::new();
     New {

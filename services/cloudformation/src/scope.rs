@@ -10,10 +10,10 @@ use crate::documents::{Definition, Physical, Stack};
 use crate::functions::{Known, Output, Unresolved, truth, wrong};
 use crate::template::Template;
 
-/// The deepest nesting of functions in a condition.
+/// The maximum nesting depth of functions in a condition.
 pub(crate) const DEPTH_MAX: usize = 100;
 
-/// The facts about a stack and its template.
+/// The values of a stack and its template that functions can refer to.
 #[derive(Debug)]
 pub(crate) struct Scope<'a> {
     pub(crate) stack: &'a Stack,
@@ -25,9 +25,9 @@ pub(crate) struct Scope<'a> {
     pub(crate) physical: &'a BTreeMap<String, Physical>,
     /// The exports of all stacks.
     pub(crate) exports: &'a BTreeMap<String, String>,
-    /// Whether resources that do not exist yet have a made-up value, to compare two templates.
+    /// Whether resources that do not exist yet have a placeholder value, to compare two templates.
     pub(crate) is_preview: bool,
-    /// The conditions that are known. `None`: one that is being evaluated, to find circles.
+    /// The evaluated conditions. `None` marks one that is being evaluated, to detect cycles.
     pub(crate) conditions: RefCell<BTreeMap<String, Option<bool>>>,
     pub(crate) output: Output,
 }
@@ -59,7 +59,7 @@ impl<'a> Scope<'a> {
     /// Whether a resource or an output exists, by its condition.
     ///
     /// # Errors
-    /// The condition is wrong.
+    /// The condition is invalid.
     pub(crate) fn holds(&self, condition: Option<&str>) -> Result<bool, Unresolved> {
         condition.map_or(Ok(true), |name| self.condition(name, DEPTH_MAX))
     }
@@ -92,7 +92,7 @@ impl Known for Scope<'_> {
             return Ok(None);
         }
         if let Some(parameter) = self.definition.parameters.get(name) {
-            // A parameter with this text as its value is no value either.
+            // A parameter whose value is this string also counts as no value.
             let value = parameter.reference();
             return Ok(Some(value).filter(|value| value != "AWS::NoValue"));
         }
@@ -116,7 +116,7 @@ impl Known for Scope<'_> {
             return Ok(format!("{{{{{resource}.{attribute}}}}}").into());
         };
         let found = made.attributes.get(attribute).cloned();
-        // A custom resource may answer with nested data.
+        // A custom resource may respond with nested data.
         let nested = || {
             let mut parts = attribute.split('.');
             let first = made.attributes.get(parts.next()?)?;

@@ -1,6 +1,6 @@
-//! The transform of SAM. AWS's own translator does the work, as a function in the platform's account,
-//! which tenants cannot reach. Each tenant's templates are translated in sandboxes of their own. The
-//! Python runtime of Hearth has the translator in a directory of its own.
+//! The SAM transform. AWS's own translator does the work, as a function in the platform's account,
+//! which tenants cannot reach. Each tenant's templates are translated in sandboxes of their own.
+//! The Python runtime of Hearth has the translator in a directory of its own.
 
 use std::io::{Cursor, Write as _};
 
@@ -26,15 +26,16 @@ use crate::{invalid, macros};
 /// The name of the function's role, and the prefix of the function's name.
 const NAME: &str = "hearth-serverless-transform";
 const RUNTIME: &str = "python3.11";
-/// The looks at the new function until it is ready, and the pause between them: 20 seconds.
+/// The maximum number of polls until the new function is ready, and the interval between them: 20
+/// seconds in total.
 const LOOKS_MAX: u32 = 400;
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 const CODE: &str = include_str!("serverless.py");
 
-/// Translates a template of SAM.
+/// Translates a SAM template.
 ///
 /// # Errors
-/// The translator finds mistakes, or it cannot run.
+/// The translator finds errors, or it cannot run.
 pub(crate) async fn translate(
     cx: &Context,
     fragment: Value,

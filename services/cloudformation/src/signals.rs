@@ -1,5 +1,5 @@
-//! Answers that a stack waits for: those of custom resources and of wait conditions. A function or a
-//! program sends its answer to an address with a random part, so that the answer needs no signature.
+//! Responses that a stack waits for, from custom resources and wait conditions. A function or a
+//! program sends its response to a URL with a random token, so the response needs no signature.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,22 +14,22 @@ use serde_json::Value;
 
 use crate::functions::text;
 
-/// The beginning of the addresses: account and token follow.
+/// The URL path prefix. The account and the token follow.
 const PATH: &str = "/_aws/cloudformation/";
-/// The address of the cluster inside functions.
+/// The cluster's endpoint as seen from inside functions.
 const ENDPOINT: &str = "http://127.0.0.1:9100";
 /// "The total size of the response can't exceed 4096 bytes."
 const ANSWER_MAX_BYTES: usize = 4_096;
-/// The most answers for one wait condition.
+/// The maximum number of responses per wait condition.
 const ANSWERS_MAX: usize = 100;
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 
-/// The answers to one request. The name of the document is the random part of the address.
+/// The responses to one request. The document is named by the URL's random token.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 struct Signal {
-    /// Whether the function was asked.
+    /// Whether the function was invoked.
     is_asked: bool,
-    /// The answers by their unique ids.
+    /// The responses by their unique ids.
     answers: BTreeMap<String, Value>,
 }
 
@@ -38,7 +38,7 @@ impl Stored for Signal {
     const SECRET: &'static [&'static str] = &["answers"];
 }
 
-/// The addresses for answers.
+/// The HTTP frontend for the response URLs.
 pub(crate) const FRONT: Front = Front {
     name: "PutSignal",
     body_max_bytes: Front::SMALL_BODY_MAX_BYTES,
@@ -51,16 +51,16 @@ fn owner(_: &Mirror, parts: &Parts) -> Option<AccountId> {
     rest.split('/').next()?.parse().ok()
 }
 
-/// Returns the address for answers.
+/// Returns the response URL.
 pub(crate) fn url(cx: &Context, token: &str) -> String {
     format!("{ENDPOINT}{PATH}{}/{token}", cx.account())
 }
 
-/// Begins to accept answers. Returns whether the function is still to be asked: the gateway that began
-/// may have died before.
+/// Starts accepting responses. Returns whether the function still has to be invoked, since the
+/// gateway that started the step may have died first.
 ///
 /// # Errors
-/// The controllers do not answer.
+/// The controllers do not respond.
 pub(crate) async fn open(cx: &Context, token: &str) -> Result<bool, Error> {
     let mut plan = cx.plan();
     plan.create(New {
@@ -74,10 +74,10 @@ pub(crate) async fn open(cx: &Context, token: &str) -> Result<bool, Error> {
     Ok(is_new || !known.is_some_and(|known| known.value.is_asked))
 }
 
-/// Notes that the function was asked.
+/// Records that the function was invoked.
 ///
 /// # Errors
-/// The controllers do not answer.
+/// The controllers do not respond.
 pub(crate) async fn asked(cx: &Context, token: &str) -> Result<(), Error> {
     cx.update::<Signal, _>(token, |found| {
         found.value.is_asked = true;
@@ -87,10 +87,10 @@ pub(crate) async fn asked(cx: &Context, token: &str) -> Result<(), Error> {
     Ok(())
 }
 
-/// Ends to accept answers.
+/// Stops accepting responses.
 ///
 /// # Errors
-/// The controllers do not answer.
+/// The controllers do not respond.
 pub(crate) async fn close(cx: &Context, token: &str) -> Result<(), Failure> {
     let mut plan = cx.plan();
     plan.remove::<Signal>(token);
@@ -98,10 +98,10 @@ pub(crate) async fn close(cx: &Context, token: &str) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Waits for a number of answers. The first failure ends the wait.
+/// Waits for a number of responses. The first failure ends the wait.
 ///
 /// # Errors
-/// The answers do not arrive in time.
+/// The responses do not arrive in time.
 pub(crate) async fn wait(
     cx: &Context,
     token: &str,
@@ -126,7 +126,7 @@ pub(crate) async fn wait(
     }
 }
 
-/// Takes an answer.
+/// Handles an incoming response.
 async fn serve(cx: &Context, request: Request<Bytes>) -> Response<Bytes> {
     let (parts, body) = request.into_parts();
     let token = parts.uri.path().rsplit('/').next().unwrap_or_default();
@@ -144,7 +144,7 @@ async fn serve(cx: &Context, request: Request<Bytes>) -> Response<Bytes> {
     response
 }
 
-/// Stores an answer. Returns `false` if none is expected.
+/// Stores a response. Returns `false` if none is expected.
 async fn take(cx: &Context, token: &str, answer: &Value) -> Result<bool, Error> {
     let id = answer
         .get("UniqueId")
@@ -154,7 +154,7 @@ async fn take(cx: &Context, token: &str, answer: &Value) -> Result<bool, Error> 
     let taken = cx.update::<Signal, _>(token, |found| {
         let answers = &mut found.value.answers;
         if answers.len() < ANSWERS_MAX {
-            // The first answer counts.
+            // The first response wins.
             answers.entry(id.clone()).or_insert_with(|| answer.clone());
             return Ok(());
         }

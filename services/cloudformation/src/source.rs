@@ -91,7 +91,7 @@ mod tests {
 
     use super::*;
 
-    /// Stacks store the errors of those that are nested in them.
+    /// Stacks store the errors of their nested stacks.
     #[test]
     fn a_template_that_is_too_large_is_not_quoted() {
         let object = Bytes::from(vec![b'a'; OBJECT_MAX_BYTES + 1]);

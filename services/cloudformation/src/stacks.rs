@@ -19,10 +19,10 @@ use crate::steps::{Phase, running};
 use crate::work::{check_idle, event};
 use crate::{events, exports, invalid, preview};
 
-/// Stacks of an account: "2000".
+/// The maximum number of stacks per account: "2000".
 const STACKS_MAX: u32 = 2_000;
 
-/// Returns a stack by its name or id. A deleted one is found by its id alone.
+/// Returns a stack by its name or id. A deleted one is only found by its id.
 pub(crate) async fn find(cx: &Context, name: &str) -> Result<Option<Stack>, Error> {
     let is_own = |stack: &Stack| stack.request.is_none();
     if !name.starts_with("arn:") {
@@ -49,13 +49,13 @@ pub(crate) async fn live(cx: &Context, name: &str) -> Result<Stack, Error> {
     found.ok_or_else(|| invalid(format!("Stack [{name}] does not exist")))
 }
 
-/// Makes the id of a new stack.
+/// Generates the id of a new stack.
 pub(crate) fn new_id(cx: &Context, name: &str) -> String {
     cx.arn("cloudformation", &format!("stack/{name}/{}", cx.uuid()))
 }
 
-/// Checks that CloudFormation can use a role. Without a role, the operation has the
-/// permissions of the caller, also after the caller's session has ended.
+/// Checks that CloudFormation can use a role. Without a role, the operation has the permissions of
+/// the caller, even after the caller's session has expired.
 pub(crate) fn check_role(cx: &Context, role: Option<&String>) -> Result<(), Error> {
     let Some(role) = role else {
         let has_own = matches!(
@@ -79,7 +79,7 @@ pub(crate) fn check_role(cx: &Context, role: Option<&String>) -> Result<(), Erro
     )))
 }
 
-/// Makes an operation of the caller.
+/// Builds an operation on behalf of the caller.
 pub(crate) fn operation(cx: &Context, kind: Kind, token: Option<String>) -> Operation {
     Operation {
         id: cx.uuid(),
@@ -215,15 +215,15 @@ pub(crate) async fn update_stack(
     update(cx, input, Cleanup::Immediate).await
 }
 
-/// The time at which an update deletes old resources.
+/// When an update deletes old resources.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Cleanup {
     Immediate,
-    /// The parent stack begins the cleanup when it can no longer roll back.
+    /// The parent stack starts the cleanup when it can no longer roll back.
     Deferred,
 }
 
-/// Begins the update of a stack.
+/// Starts the update of a stack.
 pub(crate) async fn update(
     cx: &Context,
     input: UpdateStackInput,
@@ -282,7 +282,7 @@ pub(crate) async fn update(
     })
 }
 
-/// Checks that a stack can get another definition.
+/// Checks that a stack can be updated.
 pub(crate) fn check_updatable(stack: &Stack) -> Result<(), Error> {
     check_idle(stack)?;
     let is_broken = [
@@ -318,7 +318,7 @@ pub(crate) async fn begin(
         let found = cx.get::<Stack>(&stack.name).await?;
         let mut found =
             found.ok_or_else(|| invalid(format!("Stack [{}] does not exist", stack.name)))?;
-        // A creation may be given up. Its gateway sees that the operation is another one.
+        // A creation may be abandoned. Its gateway notices that the operation has changed.
         let is_creation = |running: &Operation| running.kind == Kind::Create;
         let is_given_up = operation.kind == Kind::Delete
             && found.value.operation.as_ref().is_some_and(is_creation);
@@ -328,7 +328,7 @@ pub(crate) async fn begin(
         found.value.operation = Some(operation.clone());
         status.clone_into(&mut found.value.status);
         found.value.reason = None;
-        // The rollback of a failed operation goes on with that operation's settings.
+        // The rollback of a failed operation continues with that operation's settings.
         if !operation.is_rollback {
             found.value.settings.is_cleanup_deferred = false;
             found.value.settings.is_parent_rollback = false;
@@ -351,7 +351,7 @@ pub(crate) async fn delete_stack(cx: &Context, input: DeleteStackInput) -> Resul
     delete(cx, input, |_| {}).await
 }
 
-/// Begins the deletion of a stack, whose settings `change` may adjust.
+/// Starts the deletion of a stack, whose settings `change` may adjust.
 pub(crate) async fn delete(
     cx: &Context,
     input: DeleteStackInput,
@@ -422,7 +422,7 @@ pub(crate) async fn cancel_update_stack(
     cancelled.await.map(drop)
 }
 
-/// Begins a rollback of a stack that stopped in the middle.
+/// Starts a rollback of a stack that stopped partway.
 async fn roll_back(
     cx: &Context,
     (name, statuses, what): (&str, &[&str], &str),

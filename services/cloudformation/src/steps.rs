@@ -1,5 +1,5 @@
 //! The decisions of an operation on a stack: what is done next, and what follows from a result. The
-//! operation first makes and changes the resources of the target template, in the order of their
+//! operation first creates and updates the resources of the target template, in the order of their
 //! dependencies. Then it deletes what the target does not have, in the reverse order.
 //!
 //! ```text
@@ -18,7 +18,7 @@ use hearth_kit::cloudformation::ResourceType;
 /// The part of an operation that is running.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Phase {
-    /// Resources are made and changed.
+    /// Resources are created and updated.
     Bring,
     /// Resources are deleted.
     CleanUp,
@@ -73,7 +73,7 @@ pub(crate) fn ended(operation: &Operation, end: End) -> &'static str {
     }
 }
 
-/// Returns the resources that can be brought now: all that they depend on are there.
+/// Returns the resources that can be created or updated now, because all their dependencies exist.
 pub(crate) fn ready(
     dependencies: &BTreeMap<String, BTreeSet<String>>,
     done: &BTreeSet<String>,
@@ -133,17 +133,17 @@ pub(crate) fn removable(
     found
 }
 
-/// The change of a resource that its properties ask for.
+/// The change that a resource's properties require.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Wanted {
-    /// The resource is as it should be.
+    /// The resource is up to date.
     Nothing,
     Create,
     /// The properties that differ are changed in place.
     Update(BTreeSet<String>),
-    /// A new physical resource is made, and the old one is deleted at the end.
+    /// A new physical resource is created, and the old one is deleted at the end.
     Replace,
-    /// The physical resource that was replaced before comes back.
+    /// The previously replaced physical resource is restored.
     Restore,
 }
 

@@ -1,4 +1,4 @@
-//! A template: its sections, and the checks before anything is made.
+//! A template: its sections, and the checks before anything is created.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -47,7 +47,7 @@ const MEMBERS: [&str; 11] = [
 /// Resolves the functions in the properties of a resource.
 ///
 /// # Errors
-/// A function is wrong, or the properties are no map.
+/// A function is invalid, or the properties are not a map.
 pub(crate) fn resolve_properties(
     given: &Value,
     known: &dyn Known,
@@ -101,7 +101,7 @@ impl<'t> Declared<'t> {
     /// Returns the value of `DeletionPolicy` or `UpdateReplacePolicy`. The default is `Delete`.
     ///
     /// # Errors
-    /// The value is no policy, or depends on a resource.
+    /// The value is not a policy, or depends on a resource.
     pub(crate) fn policy(&self, member: &str, known: &dyn Known) -> Result<String, Unresolved> {
         let value = self.body.get(member).map(|value| resolve(value, known));
         let Some(value) = value.transpose()?.flatten() else {
@@ -110,7 +110,8 @@ impl<'t> Declared<'t> {
         match (member, value.as_str()) {
             (_, Some(policy @ ("Delete" | "Retain")))
             | ("DeletionPolicy", Some(policy @ "RetainExceptOnCreate")) => Ok(policy.to_owned()),
-            // No type of Hearth has snapshots. AWS documents this fallback for replacements only.
+            // No resource type in Hearth supports snapshots. AWS documents this fallback for
+            // replacements only.
             ("UpdateReplacePolicy", Some("Snapshot")) => Ok("Delete".to_owned()),
             (_, Some("Snapshot")) => Err(wrong(format!(
                 "Template error: resource type {} does not support deletion policy Snapshot",
@@ -167,7 +168,7 @@ impl Template {
     /// Reads a template.
     ///
     /// # Errors
-    /// The text is neither YAML nor JSON, or it has no map.
+    /// The text is neither YAML nor JSON, or it is not a map.
     pub(crate) fn read(text: &str) -> Result<Self, Error> {
         let tree = yaml::parse(text, Dialect::CloudFormation)
             .map_err(|text| invalid(format!("Template format error: {text}")))?;
@@ -222,7 +223,7 @@ impl Template {
         text.map(str::to_owned)
     }
 
-    /// Returns the names of the transforms that the template declares at its top.
+    /// Returns the names of the transforms that the template declares at the top level.
     pub(crate) fn transforms(&self) -> Vec<String> {
         let names = match self.tree.root.get("Transform") {
             Some(Value::Array(names)) => names.iter().collect(),
@@ -286,10 +287,10 @@ impl Template {
         (vec![capability.to_owned()], Some(reason))
     }
 
-    /// Checks everything that can be checked before the first resource is made.
+    /// Checks everything that can be checked before the first resource is created.
     ///
     /// # Errors
-    /// AWS's text about the first kind of mistake, with all its places.
+    /// AWS's message for the first kind of error, with all its locations.
     pub(crate) fn check(
         &self,
         types: &ResourceTypes,
@@ -351,8 +352,8 @@ impl Template {
         Ok(())
     }
 
-    /// Checks that Hearth has the types of all resources that exist by their conditions. All that are
-    /// missing are named at once, with their lines.
+    /// Checks that Hearth supports the types of all resources whose conditions hold. All
+    /// unsupported types are reported at once, with their lines.
     fn check_types(
         &self,
         types: &ResourceTypes,
@@ -477,7 +478,7 @@ fn check_attribute(
     )))
 }
 
-/// Returns the resources that depend on each other in a circle. Without a circle there are none.
+/// Returns the resources in a dependency cycle, or none if there is no cycle.
 fn cycle(dependencies: &BTreeMap<String, BTreeSet<String>>) -> Vec<String> {
     let mut left = dependencies.clone();
     loop {
@@ -493,7 +494,7 @@ fn cycle(dependencies: &BTreeMap<String, BTreeSet<String>>) -> Vec<String> {
             left.remove(&name);
         }
     }
-    // Resources that only depend on the circle are not part of it.
+    // Resources that only depend on the cycle are not part of it.
     loop {
         let used: BTreeSet<String> = left.values().flatten().cloned().collect();
         let before = left.len();

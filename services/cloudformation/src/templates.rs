@@ -1,4 +1,4 @@
-//! The operations about templates alone.
+//! The operations that only concern templates.
 
 use std::collections::BTreeMap;
 
@@ -80,8 +80,8 @@ async fn read(cx: &Context, body: Option<&str>, url: Option<&str>) -> Result<Tem
     )
 }
 
-/// Returns the capabilities of a template, also if only its transform makes the resources that need
-/// them.
+/// Returns the capabilities of a template, even if only its transform creates the resources that
+/// need them.
 fn capabilities(template: &Template) -> (Option<Vec<String>>, Option<String>) {
     let (mut needed, reason) = template.capabilities();
     let reason = match macros::has_any(template) {

@@ -1,4 +1,4 @@
-//! Whole operations on stacks, on the platform in memory with the real service of parameters.
+//! End-to-end stack operations on the in-memory platform, using the real parameter service.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -106,7 +106,7 @@ fn a_stack_is_made_changed_and_deleted() {
             ("1".to_owned(), "s-out".to_owned())
         );
 
-        // The name needs a new parameter, and the other resource follows.
+        // A new name replaces the parameter, and the other resource is updated too.
         call(
             &cx,
             "UpdateStack",
@@ -140,7 +140,7 @@ fn a_stack_is_made_changed_and_deleted() {
     });
 }
 
-/// A parameter with a type that the service refuses.
+/// A parameter with a type that the service rejects.
 const BROKEN: &str = "  Three:\n    Type: AWS::SSM::Parameter\n    DependsOn: Two\n    Properties: {Name: three, Type: Wrong, Value: x}\n";
 
 #[test]
@@ -184,8 +184,8 @@ fn a_failure_leaves_what_was_there_before() {
     });
 }
 
-/// Begins an operation, ends the gateway that carries it out before its transaction `cut`, and lets
-/// another one go on. Returns the status of the stack.
+/// Starts an operation, kills its gateway before transaction number `cut`, and lets another gateway
+/// resume it. Returns the stack's status.
 async fn interrupted(cx: &Context, (operation, input): (&str, Value), cut: usize) -> String {
     let stacks = call(cx, "DescribeStacks", json!({})).await;
     call(cx, operation, input).await;
@@ -196,7 +196,7 @@ async fn interrupted(cx: &Context, (operation, input): (&str, Value), cut: usize
         }
     };
     drop(select(dying, pin!(turns)).await);
-    // A deleted stack has its id alone.
+    // A deleted stack is only found by its id.
     let id = stacks
         .get("Stacks")
         .map(|stacks| text(&stacks[0]["StackId"]));
@@ -298,8 +298,8 @@ fn a_change_set_names_its_changes() {
     });
 }
 
-/// The conditions of a template could otherwise take all stack or all time of a gateway, and of the
-/// next one that takes the operation over.
+/// The conditions of a template could otherwise exhaust the call stack or the CPU time of a
+/// gateway, and of the next one that takes the operation over.
 #[test]
 fn hostile_conditions_and_texts_end_with_an_answer() {
     let chain = |link: &dyn Fn(usize) -> String| -> String {
@@ -371,7 +371,8 @@ fn a_change_set_shows_values_except_secrets() {
         .await;
         assert_eq!(settle(&cx, "s").await, "CREATE_COMPLETE");
 
-        // A new name needs a new parameter, and the other resource follows. The name is free again.
+        // A new name replaces the parameter, and the other resource is updated too. The name is
+        // free again.
         let renamed = template.replace("Name: one", "Name: uno");
         call(
             &cx,

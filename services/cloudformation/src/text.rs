@@ -1,5 +1,5 @@
-//! Long texts, such as templates. They are compressed, and cut into documents that fit into one
-//! command of the log.
+//! Long texts, such as templates. They are compressed, and split into documents that fit into one
+//! log command.
 
 use std::io::{Read as _, Write as _};
 
@@ -12,10 +12,10 @@ use hearth_kit::{Context, Error, New, Stored};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
-/// The length of a part in base64. A command of the log has at most 160 KB, and the encrypted part is a
+/// The length of a chunk in base64. A log command has at most 160 KB, and the encrypted chunk is a
 /// third longer.
 const PART_BYTES: usize = 100_000;
-/// The longest text. Templates have 1 MB, and transforms may make them longer.
+/// The maximum text size. Templates are limited to 1 MB, and transforms may make them longer.
 const TEXT_MAX_BYTES: u64 = 16 << 20;
 
 /// A reference to a stored text.
@@ -27,7 +27,7 @@ pub(crate) struct Text {
     parts: u32,
 }
 
-/// A part of a text. Its name is `UNIQUE/DIGEST/NUMBER`. The text itself is the secret part of the
+/// A chunk of a text. Its name is `UNIQUE/DIGEST/NUMBER`. The text itself is the secret part of the
 /// document, and was the body of older ones.
 #[derive(Debug, Serialize, Deserialize)]
 struct Part(String);
@@ -40,7 +40,7 @@ impl Text {
     /// Stores a text for a stack.
     ///
     /// # Errors
-    /// The controllers do not answer.
+    /// The controllers do not respond.
     pub(crate) async fn store(cx: &Context, unique: &str, text: &str) -> Result<Self, Error> {
         let mut packed = GzEncoder::new(Vec::new(), Compression::default());
         let packed = packed
@@ -66,10 +66,10 @@ impl Text {
         Ok(Self { digest, parts })
     }
 
-    /// Reads the text. No text is an empty one.
+    /// Reads the text. An empty reference yields an empty text.
     ///
     /// # Errors
-    /// The controllers do not answer, or a part is missing.
+    /// The controllers do not respond, or a chunk is missing.
     pub(crate) async fn load(&self, cx: &Context, unique: &str) -> Result<String, Error> {
         let mut packed = String::new();
         for number in 0..self.parts {
@@ -98,7 +98,7 @@ impl Text {
     /// Deletes all texts of a stack, except those that `kept` names.
     ///
     /// # Errors
-    /// The controllers do not answer.
+    /// The controllers do not respond.
     pub(crate) async fn forget(cx: &Context, unique: &str, kept: &[&Self]) -> Result<(), Error> {
         let mut names = Vec::new();
         let prefix = format!("{unique}/");

@@ -1,4 +1,5 @@
-//! The types of CloudFormation itself: custom resources, nested stacks, wait conditions and macros.
+//! CloudFormation's own resource types: custom resources, nested stacks, wait conditions and
+//! macros.
 
 use std::time::Duration;
 
@@ -22,7 +23,7 @@ pub(crate) static PROVIDER: Provider = Provider::new(
 );
 
 const TYPES: &[Type] = &[
-    // CDK's statistics about its own use, which stay in the template.
+    // The CDK's usage statistics, which stay in the template.
     Type {
         name: "AWS::CDK::Metadata",
         attributes: &[],
@@ -69,10 +70,10 @@ const TYPES: &[Type] = &[
     },
 ];
 
-/// Sends a request to the function of a custom resource, and waits for its answer. Source:
+/// Sends a request to the function of a custom resource, and waits for its response. Source:
 /// <https://docs.aws.amazon.com/AWSCloudFormation/latest/UserGuide/crpg-ref.html>
 async fn ask(job: &Job<'_>, request: &str) -> Result<Physical, Failure> {
-    // After a failed update, the old properties are those that the provider was asked for last.
+    // After a failed update, the old properties are those last sent to the provider.
     let handle = job.before.and_then(|before| before.handles().last());
     let before = handle.map(|handle| handle.get("Properties").cloned().unwrap_or_default());
     // The stored properties have references in place of secrets.
@@ -106,8 +107,8 @@ async fn ask(job: &Job<'_>, request: &str) -> Result<Physical, Failure> {
     if let Some(before) = before.filter(|_| request == "Update") {
         event["OldResourceProperties"] = before;
     }
-    // A gateway that goes on with the operation of another one asks again only if it cannot know
-    // whether the function was asked. The request has the same id then.
+    // A gateway that resumes another's operation invokes the function again only if it cannot tell
+    // whether that already happened. The request then has the same id.
     if signals::open(job.cx, &token).await? {
         if let Err(failure) = send(job, &function, &event).await {
             signals::close(job.cx, &token).await?;

@@ -70,7 +70,7 @@ fn conditional_policies_are_evaluated() {
     }
 }
 
-/// Changes of a valid template: the place, the member, its value and a part of the error.
+/// Edits to a valid template: the location, the member, its value and a part of the error.
 const INVALID: &str = r#"[
     ["/Resources/P", "DeletionPolicy", "retain", "Unrecognized DeletionPolicy"],
     ["/Resources/P", "DeletionPolicy", ["Retain"], "Unrecognized DeletionPolicy"],

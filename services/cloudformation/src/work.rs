@@ -1,6 +1,6 @@
-//! The operations that are due. Each gateway looks at all stacks, takes the operations that no gateway
-//! carries out, and says every few seconds that it is still there. An operation whose gateway is
-//! silent is taken over.
+//! The background worker for pending operations. Each gateway scans all stacks, claims the
+//! operations that no gateway is running, and sends a heartbeat every few seconds. An operation
+//! whose heartbeat stops is taken over.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::{Pin, pin};
@@ -24,25 +24,25 @@ use crate::text::Text;
 use crate::{change_sets, events, exports, invalid, notices, requests};
 use hearth_kit::cloudformation::StackFacts;
 
-/// The pause between two looks at all stacks.
+/// The interval between two scans of all stacks.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
-/// The number of checks after which a silent gateway counts as lost: 10 seconds.
+/// The number of scans without a heartbeat after which a gateway counts as lost: 10 seconds.
 const SILENT_LOOKS: u32 = 50;
 const BEAT_EVERY: Duration = Duration::from_secs(2);
-/// The attempts of an operation while the controllers do not answer, with a second between them.
+/// The maximum attempts of an operation while the controllers do not respond, one second apart.
 const ATTEMPTS: u32 = 600;
 
 /// A stack of an account.
 type Key = (AccountId, String);
 
-/// Carries out operations until the gateway ends.
+/// Runs operations until the gateway exits.
 pub(crate) fn work(cx: Context) -> Working {
     Box::pin(async move {
         let me = cx.uuid();
         let mut running: FuturesUnordered<Pin<Box<dyn Future<Output = Key> + Send>>> =
             FuturesUnordered::new();
         let mut taken: BTreeSet<Key> = BTreeSet::new();
-        // The number of looks since the owner of an operation gave the last sign of life.
+        // The number of scans since the last heartbeat of each operation's owner.
         let mut silent: BTreeMap<Key, (u64, u32)> = BTreeMap::new();
         loop {
             let stacks = cx.platform.mirror().everywhere::<Stack>();
@@ -85,7 +85,7 @@ pub(crate) fn work(cx: Context) -> Working {
     })
 }
 
-/// Takes an operation, unless another gateway was faster.
+/// Claims an operation, unless another gateway was faster.
 async fn take(cx: &Context, name: &str, seen: (&str, u64), me: &str) -> Result<bool, Error> {
     let taken = cx.update::<Stack, _>(name, |found| {
         let Some(operation) = &mut found.value.operation else {
@@ -110,14 +110,14 @@ async fn carry_out(owner: Context, key: Key, me: String) -> Key {
         );
         match select(steps, beats).await {
             Either::Left((Ok(()), _)) | Either::Right(_) => return key,
-            // The controllers do not answer. The next attempt goes on from what is stored.
+            // The controllers do not respond. The next attempt resumes from the stored state.
             Either::Left((Err(_), _)) => owner.platform.wait(Duration::from_secs(1)).await,
         }
     }
     key
 }
 
-/// Gives signs of life. Returns when another gateway has the operation.
+/// Sends heartbeats. Returns when another gateway has taken the operation over.
 async fn beat(cx: &Context, name: &str, me: &str) {
     loop {
         cx.platform.wait(BEAT_EVERY).await;
@@ -132,7 +132,7 @@ async fn beat(cx: &Context, name: &str, me: &str) {
     }
 }
 
-/// Takes all steps of an operation, and of the rollback that may follow.
+/// Runs all steps of an operation, and of the rollback that may follow.
 async fn steps(owner: &Context, name: &str, me: &str) -> Result<(), Error> {
     loop {
         let Some(found) = owner.get::<Stack>(name).await? else {
@@ -149,7 +149,7 @@ async fn steps(owner: &Context, name: &str, me: &str) -> Result<(), Error> {
         let cx = &identity(owner, stack);
         let nothing = Definition::default();
         let target = match (operation.kind, operation.is_rollback) {
-            // A creation goes back to nothing.
+            // Rolling back a creation targets an empty definition.
             (Kind::Delete, _) | (Kind::Create, true) => &nothing,
             (_, true) => &stack.current,
             (_, false) => &operation.target,
@@ -163,7 +163,7 @@ async fn steps(owner: &Context, name: &str, me: &str) -> Result<(), Error> {
             exports: exports::all(owner).await?,
             facts: StackFacts {
                 id: stack.id.clone(),
-                // Requests without a stack have a name with their token.
+                // The stack name of a Cloud Control request includes its token.
                 name: stack.name.split('/').next().unwrap_or_default().to_owned(),
                 tags: if operation.is_rollback {
                     stack.current.tags.clone()
@@ -184,13 +184,13 @@ async fn steps(owner: &Context, name: &str, me: &str) -> Result<(), Error> {
     }
 }
 
-/// Takes the phases of an operation. Returns the result, or `None` if a rollback follows.
+/// Runs the phases of an operation. Returns the result, or `None` if a rollback follows.
 async fn phases(
     owner: &Context,
     run: &Run<'_>,
 ) -> Result<Option<(End, Failures, Vec<Output>)>, Error> {
     let operation = run.operation;
-    // After the cleanup has begun, no gateway may roll the update back.
+    // After the cleanup has started, no gateway may roll the update back.
     let is_committed = run.stack.status == "UPDATE_COMPLETE_CLEANUP_IN_PROGRESS";
     if operation.kind != Kind::Delete && !is_committed {
         status(owner, run, Phase::Bring).await?;
@@ -234,7 +234,7 @@ async fn phases(
     Ok(Some((end, failures, outputs)))
 }
 
-/// Begins the rollback after failures, or returns the result if the operation has no rollback.
+/// Starts the rollback after failures, or returns the result if the operation has no rollback.
 async fn fail(
     owner: &Context,
     run: &Run<'_>,
@@ -247,7 +247,7 @@ async fn fail(
     Ok(None)
 }
 
-/// Returns the context of the role or the caller that the operation is carried out for.
+/// Returns the context of the role or the caller that the operation runs as.
 fn identity(owner: &Context, stack: &Stack) -> Context {
     let anonymous = || owner.in_account(owner.account());
     let mut cx = match (&stack.settings.role_arn, &stack.operation) {
@@ -303,7 +303,7 @@ async fn roll_back(owner: &Context, run: &Run<'_>, failures: &Failures) -> Resul
     .await
 }
 
-/// Returns the text about the failures of an operation.
+/// Returns the message that summarizes an operation's failures.
 fn about(run: &Run<'_>, failures: &Failures) -> String {
     let names: Vec<&str> = failures
         .iter()
@@ -358,7 +358,7 @@ async fn change(
     Ok(())
 }
 
-/// Makes an event about the stack itself.
+/// Builds an event about the stack itself.
 pub(crate) fn event(
     cx: &Context,
     stack: &Stack,
@@ -376,7 +376,7 @@ pub(crate) fn event(
     }
 }
 
-/// Notes the end of the change set that the operation executed.
+/// Records the outcome of the change set that the operation executed.
 async fn note_execution(owner: &Context, stack: &Stack, is_done: bool) -> Result<(), Error> {
     let id = stack.change_set.as_ref();
     let Some(name) = id.and_then(|id| id.split('/').nth(1)) else {
@@ -397,7 +397,7 @@ async fn note_execution(owner: &Context, stack: &Stack, is_done: bool) -> Result
     noted.await.map(drop)
 }
 
-/// Ends the operation.
+/// Completes the operation.
 async fn finish(
     owner: &Context,
     run: &Run<'_>,
@@ -428,7 +428,7 @@ async fn finish(
             stack.times.deleted_ms = Some(now);
             return;
         }
-        // A stack that could not be created keeps its template for a look.
+        // A stack that could not be created keeps its template for inspection.
         let is_kept = operation.kind == Kind::Create && operation.target != Definition::default();
         if end == End::Complete && !operation.is_rollback || is_kept {
             stack.current = operation.target.clone();
@@ -451,7 +451,8 @@ async fn finish(
         };
         return events::bury(owner, &stack.name, event, end).await;
     }
-    // While the stack is busy: as soon as it is idle, the next update may store its template.
+    // This must run while the stack is busy: as soon as it is idle, the next update may store its
+    // template.
     let planned = change_sets::make_obsolete(owner, stack).await?;
     let kept = [&stack.current, &operation.target]
         .into_iter()
@@ -462,7 +463,7 @@ async fn finish(
     change(owner, run, status, reason, settle).await
 }
 
-/// Refuses a change of a stack with a running operation.
+/// Rejects a change to a stack with a running operation.
 pub(crate) fn check_idle(stack: &Stack) -> Result<(), Error> {
     if !stack.is_busy() {
         return Ok(());

@@ -1,4 +1,4 @@
-//! The requests that make and change alarms.
+//! The operations that create and update alarms.
 
 use std::collections::BTreeSet;
 
@@ -20,11 +20,11 @@ use crate::{data, history, invalid, ticks};
 
 /// "You can create up to 5000 alarms per region".
 const ALARMS_MAX: u32 = 5_000;
-/// The most names of a request. "You can delete up to 100 alarms in one operation."
+/// The maximum number of names per request. "You can delete up to 100 alarms in one operation."
 const NAMES_MAX: usize = 100;
 const DAY_S: u64 = 86_400;
 
-/// Returns the terms of a metric alarm.
+/// Returns the evaluation settings of a metric alarm.
 ///
 /// # Errors
 /// A member is missing or has no valid value.
@@ -99,7 +99,7 @@ fn check_metric(input: &PutMetricAlarmInput) -> Result<(), Error> {
     Ok(())
 }
 
-/// Checks the queries of an alarm, and the time that they are about.
+/// Validates an alarm's queries and the time range they cover.
 fn check_queries(input: &PutMetricAlarmInput) -> Result<(), Error> {
     let queries = ticks::queries(input);
     data::check(&queries)?;
@@ -121,7 +121,7 @@ fn check_queries(input: &PutMetricAlarmInput) -> Result<(), Error> {
     Ok(())
 }
 
-/// Refuses members that Hearth has no meaning for.
+/// Rejects members that Hearth does not support.
 fn refuse(members: &Map<String, Value>, names: &[&str]) -> Result<(), Error> {
     let found = names.iter().find(|name| members.contains_key(**name));
     match found {
@@ -142,7 +142,7 @@ fn check_actions(members: &Map<String, Value>) -> Result<(), Error> {
     Ok(())
 }
 
-/// Stores the definition of an alarm. The state of an existing alarm stays, and so do its tags.
+/// Stores an alarm definition. An existing alarm keeps its state and tags.
 async fn put(
     cx: &Context,
     name: &str,
@@ -249,7 +249,7 @@ async fn check_children(cx: &Context, name: &str, rule: &Rule) -> Result<(), Err
         let found = cx.get_all::<Alarm>(&names).await?;
         let is_missing = |name: &&&str| !found.iter().any(|one| one.name == **name);
         let missing: Vec<&str> = names.iter().filter(is_missing).copied().collect();
-        // Later deletions are no fault of this rule.
+        // Alarms that were deleted later do not make this rule invalid.
         if seen.is_empty() && !missing.is_empty() {
             let text = format!(
                 "Could not save the composite alarm as alarms [{}] in the alarm rule do not exist",
@@ -264,7 +264,7 @@ async fn check_children(cx: &Context, name: &str, rule: &Rule) -> Result<(), Err
     Ok(())
 }
 
-/// Deletes alarms. Names without an alarm are no error.
+/// Deletes alarms. Unknown names are not an error.
 pub(crate) async fn delete_alarms(cx: &Context, input: DeleteAlarmsInput) -> Result<(), Error> {
     let names = names(input.alarm_names)?;
     for name in &names {

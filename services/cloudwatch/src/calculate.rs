@@ -1,4 +1,4 @@
-//! The results of metric math. Everything here is pure: the values of metrics are arguments.
+//! Evaluation of metric math. Everything here is pure: the values of metrics are arguments.
 //!
 //! "Missing values in a time series are treated as 0. If the value of a data point causes a
 //! function to attempt to divide by zero, the data point is dropped."
@@ -9,13 +9,14 @@ use hearth_core::metrics::Query;
 
 use crate::math::{Expression, Operator};
 
-/// The most periods that `FILL` fills: the most values of an answer.
+/// The maximum number of periods that `FILL` fills, equal to the maximum number of values in a
+/// response.
 const PERIODS_MAX: usize = 100_800;
-/// The deepest nesting of operations, with those of the expressions that an expression refers to.
-/// Each level takes some of the thread's stack. The limit is Hearth's own.
+/// The maximum nesting depth of operations, including those of referenced expressions. Each level
+/// uses some of the thread's stack. The limit is Hearth's own.
 const DEPTH_MAX: usize = 200;
-/// The most values that the expressions of a request may make, and how many more for each value
-/// that was read. A value takes about 32 bytes. The limits are Hearth's own.
+/// The maximum number of values that a request's expressions may produce, and the extra allowance
+/// per value read. A value takes about 32 bytes. The limits are Hearth's own.
 const MADE_MAX: usize = 300_000;
 const MADE_PER_READ: usize = 8;
 
@@ -24,7 +25,7 @@ const MADE_PER_READ: usize = 8;
 pub(crate) struct Series {
     pub(crate) label: String,
     pub(crate) period_s: u64,
-    /// The values by the begin of their period.
+    /// The values, keyed by the start of their period.
     pub(crate) values: BTreeMap<u64, f64>,
 }
 
@@ -41,7 +42,7 @@ pub(crate) enum Value {
 pub(crate) type Fault = String;
 type Outcome = Result<Value, Fault>;
 
-/// The parts that expressions are made of.
+/// The inputs that expressions are evaluated against.
 #[derive(Debug)]
 pub(crate) struct Scope<'a> {
     /// The expressions by the ids of their queries.
@@ -55,7 +56,7 @@ pub(crate) struct Scope<'a> {
     known: BTreeMap<String, Value>,
     open: BTreeSet<String>,
     depth: usize,
-    /// The values that may still be made.
+    /// The number of values that may still be produced.
     room: usize,
 }
 
@@ -118,7 +119,7 @@ impl<'a> Scope<'a> {
         }
     }
 
-    /// Returns the value of an expression within the limits. A fault ends the whole request.
+    /// Evaluates an expression within the limits. An error fails the whole request.
     fn value(&mut self, expression: &Expression) -> Outcome {
         self.depth += 1;
         if self.depth > DEPTH_MAX {
@@ -131,7 +132,7 @@ impl<'a> Scope<'a> {
         Ok(value)
     }
 
-    /// Fails if so many more values would exceed the limit.
+    /// Fails if this many more values would exceed the limit.
     fn check_room(&self, values: usize) -> Result<(), Fault> {
         match values > self.room {
             true => fault("The expressions have too many values."),
@@ -200,7 +201,7 @@ impl<'a> Scope<'a> {
         }
     }
 
-    /// Gives series a value in each period.
+    /// Fills series so that every period has a value.
     fn fill(&self, value: Value, filler: &Value) -> Outcome {
         let length_s = self.span.to_s.saturating_sub(self.span.from_s);
         let periods = |series: &Series| {
@@ -237,20 +238,20 @@ impl<'a> Scope<'a> {
     }
 }
 
-/// Converts a length of time.
+/// Converts a duration in seconds to a float.
 fn seconds(length_s: u64) -> f64 {
     std::time::Duration::from_secs(length_s).as_secs_f64()
 }
 
 impl Series {
-    /// Returns the memory of a series, in values.
+    /// Returns the memory use of a series, in values.
     fn size(&self) -> usize {
         10 + self.label.len() / 32 + self.values.len()
     }
 }
 
 impl Value {
-    /// Returns the memory of a result, in values.
+    /// Returns the memory use of a result, in values.
     fn size(&self) -> usize {
         match self {
             Self::Number(_) => 1,
@@ -268,7 +269,7 @@ impl Value {
         }
     }
 
-    /// Changes each series.
+    /// Maps each series.
     fn map(self, change: &dyn Fn(&Series) -> Series) -> Outcome {
         match self {
             Self::One(series) => Ok(Self::One(change(&series))),
@@ -277,7 +278,7 @@ impl Value {
         }
     }
 
-    /// Changes each number. Results that are no numbers are dropped.
+    /// Maps each number. Results that are not numbers are dropped.
     fn each(self, change: &dyn Fn(f64) -> f64) -> Outcome {
         match self {
             Self::Number(number) => Ok(Self::Number(change(number))),
@@ -373,7 +374,7 @@ fn choose(condition: &Value, yes: &Value, no: Option<&Value>) -> Outcome {
     }))
 }
 
-/// Returns a number for some values.
+/// Aggregates values into one number.
 fn summary(name: &str, values: &[f64]) -> Option<f64> {
     let sum: f64 = values.iter().sum();
     let count = f64::from(u32::try_from(values.len()).unwrap_or(u32::MAX));
@@ -392,7 +393,8 @@ fn summary(name: &str, values: &[f64]) -> Option<f64> {
     })
 }
 
-/// Returns the differences between neighbours, by their values and the seconds between them.
+/// Returns the differences between consecutive points, computed from their values and the seconds
+/// between them.
 fn steps(series: &Series, step: &dyn Fn(f64, f64) -> f64) -> Series {
     let later = series.values.iter().skip(1);
     let pairs = series.values.iter().zip(later);

@@ -62,7 +62,7 @@ fn expressions_have_the_results_of_aws() {
     }
 }
 
-/// Short requests must not take the stack or the memory of a gateway.
+/// Short requests must not exhaust the stack or the memory of a gateway.
 #[test]
 fn long_and_growing_expressions_are_refused() {
     let span = Query {

@@ -1,5 +1,6 @@
-//! Changes of alarms' states. The log owes the notices of a change before the change is stored, and
-//! they are void without it. So no notice is lost, whatever gateway ends.
+//! Alarm state changes. A change's notifications are queued in the message log before the change is
+//! stored, and are discarded if it is never stored. So no notification is lost, whichever gateway
+//! exits.
 
 use hearth_kit::{Context, Error, too_many_writers};
 use serde::{Deserialize, Serialize};
@@ -8,7 +9,7 @@ use serde_json::{Value, json};
 use crate::documents::{Alarm, State};
 use crate::{history, notices};
 
-/// The changes of an alarm whose notices may still be on their way.
+/// The number of changes per alarm whose notifications may still be in flight.
 const CHANGES_MAX: usize = 10;
 
 /// A new state.
@@ -37,11 +38,11 @@ fn shown(state: &State) -> Value {
     shown
 }
 
-/// Changes the state of an alarm. `decide` returns the new state, or `None` if the state stays. The
-/// result is `None` if there is no such alarm.
+/// Changes the state of an alarm. `decide` returns the new state, or `None` if the state is
+/// unchanged. The result is `None` if there is no such alarm.
 ///
 /// # Errors
-/// The store or the message log does not answer.
+/// The store or the message log does not respond.
 pub(crate) async fn change(
     cx: &Context,
     name: &str,

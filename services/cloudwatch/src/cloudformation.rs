@@ -47,7 +47,8 @@ const TYPES: &[Type] = &[
     },
 ];
 
-/// Refuses the name of an alarm that is not the stack's. The operation itself would replace it.
+/// Rejects the name of an alarm that does not belong to the stack. The operation itself would
+/// overwrite it.
 async fn refuse_other(job: &Job<'_>, name: &str) -> Result<(), Failure> {
     if job.before.is_some() || job.is_own("AlarmName") {
         return Ok(());
@@ -69,7 +70,7 @@ async fn refuse_other(job: &Job<'_>, name: &str) -> Result<(), Failure> {
     }
 }
 
-/// Makes or changes an alarm. The operations take all of its properties.
+/// Creates or updates an alarm. The operations accept all of its properties.
 async fn alarm(job: &Job<'_>, operation: &str) -> Result<Physical, Failure> {
     let name = job.id_or_name("AlarmName", NAME_MAX);
     refuse_other(job, &name).await?;

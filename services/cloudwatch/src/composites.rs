@@ -13,7 +13,7 @@ use crate::times;
 /// Evaluates the composite alarms that depend on an alarm.
 ///
 /// # Errors
-/// The store or the message log does not answer.
+/// The store or the message log does not respond.
 pub(crate) async fn follow(cx: &Context, changed: &str) -> Result<(), Error> {
     let mut parents = Vec::new();
     cx.each::<Alarm>("", |found| {
@@ -36,7 +36,7 @@ pub(crate) async fn follow(cx: &Context, changed: &str) -> Result<(), Error> {
 /// Evaluates a composite alarm.
 ///
 /// # Errors
-/// The store or the message log does not answer.
+/// The store or the message log does not respond.
 pub(crate) async fn evaluate(cx: &Context, name: &str) -> Result<(), Error> {
     let Some(found) = cx.get::<Alarm>(name).await? else {
         return Ok(());

@@ -1,4 +1,4 @@
-//! Dashboards, which are stored as they are. Hearth draws none: other tools read them.
+//! Dashboards, which are stored as they are. Hearth does not render them: other tools read them.
 
 use hearth_core::Arn;
 use hearth_kit::{Context, Error, New, TagRequest, TagRules, Tags, page, timestamp};
@@ -11,9 +11,9 @@ use crate::model::{
 };
 use crate::{invalid, unfit};
 
-/// The most dashboards of an account. The limit is Hearth's own.
+/// The maximum number of dashboards per account. The limit is Hearth's own.
 const DASHBOARDS_MAX: u32 = 5_000;
-/// The largest body, bytes. The limit is Hearth's own.
+/// The maximum body size, in bytes. The limit is Hearth's own.
 const BODY_MAX_BYTES: usize = 1 << 20;
 const PAGE: usize = 1_000;
 

@@ -18,22 +18,23 @@ use crate::{invalid, put, search, seconds, store};
 /// values.
 const QUERIES_MAX: usize = 500;
 const VALUES_MAX: usize = 100_800;
-/// The most values that the metrics of a request may have before any mathematics. The limit is
-/// Hearth's own: a day by minute for 500 metrics, and more.
+/// The maximum number of values that a request's metrics may have before any math is applied. The
+/// limit is Hearth's own: more than a day by minute for 500 metrics.
 const READ_MAX: u64 = 1_000_000;
-/// The time for which workers keep values, if operators set no other one.
+/// How long workers retain values, unless the operator configures otherwise.
 const KEPT_S: u64 = 15 * 86_400;
-/// The age of the oldest values of AWS: "15 months". Requests for all times begin there.
+/// The age of the oldest values of AWS: "15 months". Requests for all times start there.
 const OLDEST_S: u64 = 455 * 86_400;
 /// "Search expressions [...] can return up to 100 time series" for alarms, and 500 for others.
 const FOUND_MAX: usize = 500;
-/// The most searches of a request. Each may look at all metrics. The limit is Hearth's own.
+/// The maximum number of searches per request. Each may scan all metrics. The limit is Hearth's
+/// own.
 const SEARCHES_MAX: usize = 20;
-/// The time in which a found metric must have had values: "metrics that have reported data within
+/// The window in which a metric needs values to be found: "metrics that have reported data within
 /// the past two weeks".
 const FOUND_S: u64 = 14 * 86_400;
 
-/// The metric of a query, with the statistic that is wanted.
+/// The metric of a query, with the requested statistic.
 #[derive(Clone, Debug)]
 struct Source {
     wanted: Wanted,
@@ -74,7 +75,7 @@ impl Source {
         })
     }
 
-    /// Returns the series of the source, whose place in the query is `index`.
+    /// Returns the series of the source, whose position in the query is `index`.
     fn series(&self, rows: &[Row], index: usize) -> Series {
         let mut by_time: BTreeMap<u64, Stats> = BTreeMap::new();
         // The rows are sorted by their index.
@@ -94,12 +95,12 @@ impl Source {
     }
 }
 
-/// The queries of a request, read and checked.
+/// The queries of a request, parsed and validated.
 struct Plan {
     /// The sources of metrics by the ids of their queries.
     sources: Vec<(String, Source)>,
     expressions: BTreeMap<String, Expression>,
-    /// The arguments of `SEARCH`, with the place of each result among the sources.
+    /// The arguments of `SEARCH`, with the index of each result among the sources.
     found: Vec<(Vec<Expression>, Vec<usize>)>,
 }
 
@@ -208,10 +209,10 @@ impl Plan {
     }
 }
 
-/// Returns the series of each query that returns data, by the query's place. `span` has the times.
+/// Returns the series of each query that returns data, by the query's index. `span` has the times.
 ///
 /// # Errors
-/// A query is invalid. With `needs_all`, a worker does not answer.
+/// A query is invalid. With `needs_all`, a worker does not respond.
 pub(crate) async fn evaluate(
     cx: &Context,
     queries: &[MetricDataQuery],
@@ -268,8 +269,8 @@ pub(crate) async fn evaluate(
     Ok(results)
 }
 
-/// Names the results of an expression. Several results keep their own names after that of the
-/// query.
+/// Labels the results of an expression. Several results keep their own labels, appended to the
+/// query's.
 fn name(series: &mut [Series], label: Option<&str>, id: &str) {
     if let [one] = series {
         one.label = label.unwrap_or(id).to_owned();
@@ -339,7 +340,7 @@ pub(crate) async fn get_metric_data(
 
 /// One page of all values, one series after the other.
 struct Page {
-    /// The values of earlier pages that are still to come.
+    /// The number of values from earlier pages that remain to be skipped.
     skipped: usize,
     room: usize,
     is_cut: bool,

@@ -1,4 +1,5 @@
-//! The answers about alarms. They have the members of the requests that made the alarms.
+//! Responses that describe alarms. They contain the members of the requests that created the
+//! alarms.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,12 +13,12 @@ use crate::model::{DescribeAlarmsForMetricInput, DescribeAlarmsInput, codes};
 use crate::put::dimensions;
 use crate::rule::Rule;
 
-/// The alarms of a page that names no number.
+/// The default page size.
 const PAGE: usize = 50;
 
 type Shown = Map<String, Value>;
 
-/// The answer of DescribeAlarms.
+/// The response of DescribeAlarms.
 #[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct Alarms {
@@ -33,7 +34,7 @@ impl Output for Alarms {
     const SHAPE: &'static str = "DescribeAlarmsOutput";
 }
 
-/// The answer of DescribeAlarmsForMetric.
+/// The response of DescribeAlarmsForMetric.
 #[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct AlarmsForMetric {
@@ -55,15 +56,15 @@ async fn children(cx: &Context, name: &str) -> Result<BTreeSet<String>, Error> {
     Ok(names.into_iter().map(str::to_owned).collect())
 }
 
-/// The alarms that a request is about.
+/// Selects the alarms that a request asks for.
 struct Filter {
-    /// The alarms of a composite alarm.
+    /// The child alarms of a composite alarm.
     children: Option<BTreeSet<String>>,
     /// An alarm that composite alarms depend on.
     child: Option<String>,
     kinds: Vec<String>,
     state: Option<String>,
-    /// The begin of an action's ARN.
+    /// A prefix of an action's ARN.
     action: Option<String>,
 }
 

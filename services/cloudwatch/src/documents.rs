@@ -19,21 +19,20 @@ pub(crate) struct State {
     /// The reason as JSON.
     pub(crate) data: Option<String>,
     pub(crate) updated_ms: u64,
-    /// The time at which the value became another one.
+    /// The time at which the value last changed.
     pub(crate) transitioned_ms: u64,
 }
 
 /// An alarm. Its document has the alarm's name.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Alarm {
-    /// The members of the request that made the alarm, without its tags.
+    /// The members of the request that created the alarm, without its tags.
     pub(crate) members: Map<String, Value>,
     pub(crate) updated_ms: u64,
     pub(crate) state: State,
-    /// The ids of the last changes of the state, the newest last. Actions of other changes are
-    /// void.
+    /// The ids of the latest state changes, newest last. Actions of other changes are discarded.
     pub(crate) changes: Vec<String>,
-    /// The number of items that the history got so far.
+    /// The number of items added to the history so far.
     pub(crate) items: u64,
 }
 
@@ -46,7 +45,7 @@ impl Alarm {
         self.members.contains_key("AlarmRule")
     }
 
-    /// Returns the type as AWS's API has it.
+    /// Returns the type as AWS's API names it.
     pub(crate) fn kind(&self) -> &'static str {
         match self.is_composite() {
             true => "CompositeAlarm",
@@ -54,7 +53,7 @@ impl Alarm {
         }
     }
 
-    /// Returns a text among the members.
+    /// Returns a string member.
     pub(crate) fn text(&self, member: &str) -> Option<&str> {
         self.members.get(member).and_then(Value::as_str)
     }
@@ -76,7 +75,7 @@ impl Alarm {
         all.map(str::to_owned).collect()
     }
 
-    /// Returns the alarm as DescribeAlarms has it.
+    /// Returns the alarm as DescribeAlarms returns it.
     pub(crate) fn shown(&self, cx: &Context, name: &str) -> Map<String, Value> {
         let mut all = self.members.clone();
         let mut add = |member: &str, value: Value| all.insert(member.to_owned(), value);
@@ -106,8 +105,8 @@ pub(crate) fn arn(cx: &Context, name: &str) -> String {
     cx.arn("cloudwatch", &format!("alarm:{name}"))
 }
 
-/// An item of an alarm's history. Its document has the alarm's name and a number that begins anew,
-/// so that new items replace the oldest ones.
+/// An item of an alarm's history. Its document is named by the alarm's name and a number that wraps
+/// around, so that new items replace the oldest ones.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Item {
     pub(crate) alarm: String,

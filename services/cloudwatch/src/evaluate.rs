@@ -1,10 +1,11 @@
-//! The decision about the state of a metric alarm. It is a pure function of the values and the
-//! present state. Source:
+//! Evaluates the state of a metric alarm. This is a pure function of the values and the current
+//! state. Source:
 //! <https://docs.aws.amazon.com/AmazonCloudWatch/latest/monitoring/alarms-and-missing-data.html>
 
 use crate::documents::{ALARM, INSUFFICIENT, OK};
 
-/// The most values of a reason. With as many or more, AWS uses other words.
+/// The maximum number of values listed in a state reason. With this many or more, AWS uses
+/// different wording.
 const SHOWN_MAX: usize = 5;
 
 /// The treatment of missing values.
@@ -17,7 +18,7 @@ pub(crate) enum Missing {
 }
 
 impl Missing {
-    /// Returns the treatment with a name.
+    /// Parses the name of a treatment.
     pub(crate) fn parse(name: &str) -> Option<Self> {
         Some(match name {
             "breaching" => Self::Breaching,
@@ -39,7 +40,7 @@ pub(crate) enum Comparison {
 }
 
 impl Comparison {
-    /// Returns the comparison with a name.
+    /// Parses the name of a comparison.
     pub(crate) fn parse(name: &str) -> Option<Self> {
         Some(match name {
             "GreaterThanThreshold" => Self::Above,
@@ -69,7 +70,7 @@ impl Comparison {
     }
 }
 
-/// The terms of a metric alarm.
+/// The evaluation settings of a metric alarm.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct Terms {
     pub(crate) comparison: Comparison,
@@ -81,7 +82,7 @@ pub(crate) struct Terms {
     pub(crate) missing: Missing,
 }
 
-/// A value of a period that begins at a time, seconds since 1970.
+/// The value of one period, with its start time in seconds since 1970.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct Slot {
     pub(crate) at_s: u64,
@@ -103,7 +104,7 @@ impl Terms {
         self.needed.unwrap_or(self.periods)
     }
 
-    /// Returns the number of periods that are looked at: more than are evaluated, in case some have
+    /// Returns the number of periods that are fetched: more than are evaluated, in case some have
     /// no value. "The exact number [...] depends on the length of the alarm period".
     pub(crate) fn range(&self, period_s: u64) -> usize {
         self.periods + if period_s == 60 { 5 } else { 2 }
@@ -113,7 +114,8 @@ impl Terms {
         self.comparison.holds(value, self.threshold)
     }
 
-    /// Decides about the state. The slots are in the order of time. `None`: the state stays.
+    /// Determines the alarm state. The slots are in chronological order. `None`: the state is
+    /// unchanged.
     pub(crate) fn decide(&self, slots: &[Slot]) -> Option<Verdict> {
         let newest = slots.iter().rev();
         let known = newest.filter_map(|slot| Some((slot.at_s, slot.value?)));
@@ -155,7 +157,7 @@ impl Terms {
         })
     }
 
-    /// Returns the reason of a verdict in AWS's words. `time` shows the time of a value.
+    /// Returns the reason for a result, in AWS's wording. `time` formats the time of a value.
     pub(crate) fn reason(&self, verdict: &Verdict, time: impl Fn(u64) -> String) -> String {
         let count = |count: usize, one: &str, many: &str| match count {
             1 => format!("1 {one}"),

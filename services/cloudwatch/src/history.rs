@@ -1,4 +1,4 @@
-//! The history of alarms. An alarm keeps its last items.
+//! The history of alarms. An alarm keeps its latest items.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ use crate::model::{
 };
 use crate::seconds;
 
-/// The most items of an alarm. The limit is Hearth's own.
+/// The maximum number of items per alarm. The limit is Hearth's own.
 const ITEMS_MAX: u64 = 200;
 
 /// Adds an item to a transaction that also writes the alarm. The item has its kind, its summary and
@@ -42,7 +42,7 @@ pub(crate) fn note(
     })
 }
 
-/// Removes the items of an alarm that is deleted next.
+/// Removes the items of an alarm that is about to be deleted.
 pub(crate) async fn forget(cx: &Context, name: &str, alarm: &Alarm) -> Result<(), Error> {
     let places: Vec<u64> = (0..alarm.items.min(ITEMS_MAX)).collect();
     for part in places.chunks(TRANSACTION_MAX) {

@@ -1,5 +1,5 @@
-//! The labels of metrics without one: the name of the metric, and what tells it from the others of
-//! the request.
+//! Default labels for metrics: the metric name, plus whatever distinguishes it from the other
+//! metrics of the request.
 
 use std::collections::BTreeSet;
 

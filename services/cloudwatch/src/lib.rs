@@ -1,11 +1,11 @@
 //! Amazon CloudWatch: metrics, alarms and dashboards.
 //!
-//! - `store` is the way to the values of metrics, which are at the workers. `put`, `data`,
-//!   `statistics` and `list` have the requests about them.
-//! - `math`, `calculate`, `search` and `statistic` are the rules of metric math. They are pure.
-//! - `alarms` and `describe` have the requests about alarms, whose types are in `documents`.
-//! - `ticks` evaluates alarms by the clock, and `evaluate` and `rule` decide. `changes` stores a
-//!   new state, and `notices` sends what follows from it.
+//! - `store` accesses the metric values, which are stored on the workers. `put`, `data`,
+//!   `statistics` and `list` handle the metric requests.
+//! - `math`, `calculate`, `search` and `statistic` implement metric math. They are pure.
+//! - `alarms` and `describe` handle the alarm requests. The stored types are in `documents`.
+//! - `ticks` evaluates alarms periodically, using `evaluate` and `rule`. `changes` stores a new
+//!   state, and `notices` sends the resulting notifications.
 
 mod alarms;
 mod calculate;
@@ -49,7 +49,7 @@ pub use store::{Client, collect, within, workers};
 /// The API as AWS's model describes it.
 static MODEL: LazyLock<Model> = LazyLock::new(|| Model::read(include_str!("../model.json")));
 
-/// Returns the service with its operations and their handlers. The node must have the part
+/// Returns the service with its operations and their handlers. The node must have the component
 /// `Counters`, and `LogReaders` if it has workers.
 pub fn service() -> Service {
     Service::new(&MODEL, resources)
@@ -104,7 +104,7 @@ pub fn service() -> Service {
         .lacking("it draws no graphs", &["GetMetricWidgetImage"])
 }
 
-/// Returns the ARNs that policies are asked about. Metrics have none.
+/// Returns the ARNs that policies are evaluated for. Metrics have none.
 fn resources(scope: Scope<'_>, operation: &str, members: &Map<String, Value>) -> Vec<String> {
     let text = |member: &str| members.get(member).and_then(Value::as_str);
     let texts = |member: &str| {
@@ -135,22 +135,22 @@ fn resources(scope: Scope<'_>, operation: &str, members: &Map<String, Value>) ->
     }
 }
 
-/// Returns the refusal of an input that AWS's checks of constraints find.
+/// Returns the error for input that fails AWS's constraint validation.
 fn invalid(text: impl Into<String>) -> Error {
     Error::new(codes::VALIDATION, text)
 }
 
-/// Returns the refusal of a value.
+/// Returns the error for an invalid value.
 fn unfit(text: impl Into<String>) -> Error {
     Error::new(codes::INVALID_PARAMETER_VALUE, text)
 }
 
-/// Returns the refusal of members that do not go together.
+/// Returns the error for an invalid combination of members.
 fn unfit_together(text: impl Into<String>) -> Error {
     Error::new(codes::INVALID_PARAMETER_COMBINATION, text)
 }
 
-/// Returns the refusal of a request without a member.
+/// Returns the error for a missing member.
 fn missing(text: impl Into<String>) -> Error {
     Error::new(codes::MISSING_REQUIRED_PARAMETER, text)
 }

@@ -1,4 +1,4 @@
-//! ListMetrics: the metrics with values of the last two weeks.
+//! ListMetrics: the metrics with values from the last two weeks.
 
 use hearth_core::metrics::{Listing, Metric as Found};
 use hearth_kit::{Context, Error, page};

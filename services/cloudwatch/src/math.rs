@@ -1,9 +1,10 @@
 //! The syntax of metric math: `100 * errors / FILL(requests, 1)`. Source:
 //! <https://docs.aws.amazon.com/AmazonCloudWatch/latest/monitoring/using-metric-math.html>
 
-/// The deepest nesting of an expression. The limit is Hearth's own.
+/// The maximum nesting depth of an expression. The limit is Hearth's own.
 const DEPTH_MAX: usize = 50;
-/// The most characters of an expression, as in the API. A chain of operators is as deep as it is long.
+/// The maximum length of an expression in characters, as in the API. A chain of operators is as
+/// deep as it is long.
 const LENGTH_MAX: usize = 2_048;
 
 /// An operator between two values.
@@ -37,7 +38,7 @@ pub(crate) enum Expression {
     Array(Vec<Expression>),
 }
 
-/// The operators by their text, the weakest first. Longer texts come before their beginnings.
+/// The operators by their text, lowest precedence first. Longer tokens come before their prefixes.
 static OPERATORS: [&[(&str, Operator)]; 6] = [
     &[("||", Operator::Or), ("OR", Operator::Or)],
     &[("&&", Operator::And), ("AND", Operator::And)],
@@ -55,7 +56,7 @@ static OPERATORS: [&[(&str, Operator)]; 6] = [
 ];
 
 impl Expression {
-    /// Reads an expression. `None`: the text is none.
+    /// Parses an expression. `None`: the text is not a valid expression.
     pub(crate) fn parse(text: &str) -> Option<Self> {
         if text.chars().count() > LENGTH_MAX {
             return None;
@@ -106,13 +107,13 @@ impl<'a> Parser<'a> {
         self.rest = self.rest.trim_start();
     }
 
-    /// Takes a text if it is next.
+    /// Consumes a token if it comes next.
     fn take(&mut self, text: &str) -> bool {
         self.skip();
         let Some(rest) = self.rest.strip_prefix(text) else {
             return false;
         };
-        // A word ends where it ends.
+        // A word must end at a word boundary.
         if text.ends_with(is_of_word) && rest.starts_with(is_of_word) {
             return false;
         }
@@ -120,7 +121,7 @@ impl<'a> Parser<'a> {
         true
     }
 
-    /// Takes the characters of a kind that are next.
+    /// Consumes characters while they match a predicate.
     fn take_while(&mut self, is_taken: impl Fn(char) -> bool) -> &'a str {
         let end = self.rest.find(|c: char| !is_taken(c));
         let (taken, rest) = self.rest.split_at(end.unwrap_or(self.rest.len()));
@@ -128,7 +129,7 @@ impl<'a> Parser<'a> {
         taken
     }
 
-    /// Reads operations of a level and of the stronger ones.
+    /// Parses operations of this precedence level and higher.
     fn binary(&mut self, level: usize) -> Option<Expression> {
         let Some(operators) = OPERATORS.get(level) else {
             return self.unary();
@@ -183,7 +184,7 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// Reads expressions with commas between them, up to a closing text.
+    /// Parses comma-separated expressions up to a closing token.
     fn list(&mut self, end: &str) -> Option<Vec<Expression>> {
         let mut all = Vec::new();
         if self.take(end) {

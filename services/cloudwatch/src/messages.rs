@@ -1,4 +1,4 @@
-//! The documents about an alarm's new state, as AWS sends them. Sources:
+//! The payloads about an alarm's new state, as AWS sends them. Sources:
 //! <https://docs.aws.amazon.com/AmazonCloudWatch/latest/monitoring/cloudwatch-and-eventbridge.html>
 //! <https://docs.aws.amazon.com/AmazonCloudWatch/latest/monitoring/alarms-and-actions-Lambda.html>
 
@@ -53,7 +53,7 @@ fn state(state: &State) -> Value {
     shown
 }
 
-/// Returns the name with a small first letter.
+/// Returns the name with a lowercase first letter.
 fn small(name: &str) -> String {
     let mut letters = name.chars();
     let first = letters.next().map(|first| first.to_ascii_lowercase());
@@ -139,7 +139,7 @@ pub(crate) fn detail(change: &Change) -> Value {
     })
 }
 
-/// Returns the event of a function.
+/// Returns the event for a function.
 pub(crate) fn invocation(cx: &Context, change: &Change) -> Value {
     json!({
         "source": "aws.cloudwatch",

@@ -1,5 +1,5 @@
-//! The notices about an alarm's new state: its actions, and an event on the default bus. Each is a
-//! delivery of its own.
+//! Notifications of an alarm's new state: its actions, and an event on the default bus. Each is a
+//! separate delivery.
 
 use std::time::Duration;
 
@@ -16,13 +16,15 @@ use crate::changes::Change;
 use crate::documents::{Alarm, arn};
 use crate::{composites, history, messages, ticks};
 
-/// The longest time in which a change is stored. Requests end sooner.
+/// The maximum time it takes to store a change. Requests complete sooner.
 const STORED_WITHIN: Duration = Duration::from_mins(1);
-/// The first pause of a notice that waits for its change. Each pause is longer.
+/// The first delay of a notification that waits for its change. Each further delay is longer.
 const SOON: Duration = Duration::from_millis(50);
-/// The pause after the store did not answer, and the longest pause before a change is stored.
+/// The delay after the store did not respond, and the maximum delay while a change is not yet
+/// stored.
 const AFTER_FAILURE: Duration = Duration::from_secs(5);
-/// The most attempts of a notice. The pause between them doubles, up to five minutes.
+/// The maximum number of attempts per notification. The delay between them doubles, up to five
+/// minutes.
 const ATTEMPTS_MAX: u32 = 20;
 const PAUSE_MAX_S: u64 = 300;
 /// The principal of alarms in the policies of functions. Source:
@@ -38,17 +40,17 @@ pub(crate) enum Owed {
         /// The time that is evaluated, seconds since 1970.
         at_s: u64,
     },
-    /// The event about a change. The composite alarms follow the change, too.
+    /// The event about a change. It also re-evaluates the dependent composite alarms.
     Event(Box<Change>),
     /// An action of a change.
     Action {
-        /// The ARN of the receiver.
+        /// The ARN of the target.
         action: String,
         change: Box<Change>,
     },
 }
 
-/// Returns a delivery to a receiver.
+/// Returns a delivery to a target.
 pub(crate) fn delivery(to: &str, owed: &Owed) -> Result<Delivery, Error> {
     let details = Body::of(owed);
     Ok(Delivery {
@@ -59,10 +61,10 @@ pub(crate) fn delivery(to: &str, owed: &Owed) -> Result<Delivery, Error> {
     })
 }
 
-/// Has the notices of a change sent as soon as the change is stored.
+/// Queues the notifications of a change, to be sent as soon as the change is stored.
 ///
 /// # Errors
-/// The log does not take the notices.
+/// The log does not accept the notifications.
 pub(crate) async fn promise(cx: &Context, change: &Change) -> Result<(), Error> {
     let event = delivery("event", &Owed::Event(Box::new(change.clone())))?;
     cx.promise_once(change.id.clone(), Duration::ZERO, event)
@@ -82,7 +84,7 @@ pub(crate) async fn promise(cx: &Context, change: &Change) -> Result<(), Error> 
     Ok(())
 }
 
-/// Makes an attempt of a delivery.
+/// Attempts a delivery.
 pub(crate) fn attempt<'a>(cx: &'a Context, attempt: &'a Attempt) -> Delivering<'a> {
     Box::pin(async move {
         let owed = match attempt.details.read::<Owed>() {
@@ -116,7 +118,7 @@ pub(crate) fn attempt<'a>(cx: &'a Context, attempt: &'a Attempt) -> Delivering<'
     })
 }
 
-/// Returns the outcome of a notice whose change is not stored. `None`: the change is stored.
+/// Returns the outcome of a notification whose change is not stored. `None`: the change is stored.
 async fn wait(cx: &Context, change: &Change, age: Duration) -> Option<Outcome> {
     let found = match cx.get::<Alarm>(&change.name).await {
         Ok(found) => found,
@@ -162,7 +164,7 @@ async fn put_event(cx: &Context, change: &Change) -> Result<(), Failure> {
     service.put_event(event).await
 }
 
-/// Runs an action, and notes its end in the history.
+/// Runs an action, and records its outcome in the history.
 async fn act(cx: &Context, action: &str, change: &Change, number: u32) -> Outcome {
     let (service, target) = (Arn::parts(action).service, Target::new(action));
     let alarm = arn(cx, &change.name);
@@ -181,7 +183,7 @@ async fn act(cx: &Context, action: &str, change: &Change, number: u32) -> Outcom
         }
         _ => {
             let text = format!("Hearth has no actions of the service {service}.");
-            // The status makes it no passing failure.
+            // This status makes the failure non-retryable.
             Err(Failure::new("NotImplemented", text, 400))
         }
     };

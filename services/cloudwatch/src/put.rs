@@ -14,7 +14,7 @@ const METRICS_MAX: usize = 1_000;
 /// "Values: [...] up to 150 unique values".
 const VALUES_MAX: usize = 150;
 /// "Data points with time stamps from 24 hours ago or longer can take at least 48 hours to become
-/// available": two weeks back and two hours ahead are taken.
+/// available": two weeks back and two hours ahead are accepted.
 const PAST_S: u64 = 14 * 86_400;
 const FUTURE_S: u64 = 2 * 3_600;
 

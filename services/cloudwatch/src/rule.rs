@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use crate::documents::{ALARM, INSUFFICIENT, OK};
 use hearth_core::Arn;
 
-/// The deepest nesting of a rule. The limit is Hearth's own.
+/// The maximum nesting depth of a rule. The limit is Hearth's own.
 const DEPTH_MAX: usize = 50;
 
 /// A rule.
@@ -21,7 +21,7 @@ pub(crate) enum Rule {
 }
 
 impl Rule {
-    /// Reads a rule. `None`: the text is none.
+    /// Parses a rule. `None`: the text is not a valid rule.
     pub(crate) fn parse(text: &str) -> Option<Self> {
         let mut parser = Parser {
             rest: text,
@@ -31,7 +31,7 @@ impl Rule {
         parser.rest.trim_start().is_empty().then_some(rule)
     }
 
-    /// Adds the names of the alarms that the rule is about.
+    /// Adds the names of the alarms that the rule refers to.
     pub(crate) fn names<'a>(&'a self, names: &mut BTreeSet<&'a str>) {
         match self {
             Self::Constant(_) => {}
@@ -63,7 +63,7 @@ struct Parser<'a> {
 }
 
 impl Parser<'_> {
-    /// Takes a text if it is next, whatever its case.
+    /// Consumes a token if it comes next, ignoring case.
     fn take(&mut self, text: &str) -> bool {
         self.rest = self.rest.trim_start();
         let Some((first, rest)) = self.rest.split_at_checked(text.len()) else {
@@ -125,7 +125,7 @@ impl Parser<'_> {
         None
     }
 
-    /// Reads the name or the ARN of an alarm in parentheses.
+    /// Parses the name or the ARN of an alarm in parentheses.
     fn name(&mut self) -> Option<String> {
         if !self.take("(") {
             return None;

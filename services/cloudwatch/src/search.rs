@@ -10,20 +10,20 @@ use crate::calculate::Fault;
 use crate::math::Expression;
 use crate::statistic::Statistic;
 
-/// The period of results if the search names none, seconds.
+/// The default period of search results, in seconds.
 const PERIOD_S: u64 = 300;
 
-/// A part of a search that a metric must have.
+/// A search term that a metric must match.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Term {
     /// The property with the value: `MetricName`, `Namespace` or a dimension. `None`: any.
     property: Option<String>,
     value: String,
-    /// Whether the value is the whole text.
+    /// Whether the value must match the whole text.
     is_exact: bool,
 }
 
-/// A search.
+/// A parsed `SEARCH` expression.
 #[derive(Clone, Debug)]
 pub(crate) struct Search {
     namespace: Option<String>,
@@ -35,7 +35,7 @@ pub(crate) struct Search {
 }
 
 impl Search {
-    /// Reads the arguments of a search.
+    /// Parses the arguments of a search.
     pub(crate) fn read(arguments: &[Expression]) -> Result<Self, Fault> {
         let (text, statistic, period_s) = match arguments {
             [Expression::Text(text), Expression::Text(name)] => (text, name, PERIOD_S),
@@ -74,7 +74,7 @@ impl Search {
         })
     }
 
-    /// Returns the question for the metrics among which the search finds some.
+    /// Returns the query that lists the candidate metrics for the search.
     pub(crate) fn listing(&self) -> Listing {
         let dimensions = self.dimensions.iter().flatten();
         Listing {
@@ -84,7 +84,7 @@ impl Search {
         }
     }
 
-    /// Whether the search finds a metric.
+    /// Whether a metric matches the search.
     pub(crate) fn finds(&self, metric: &Metric) -> bool {
         let has_schema = self.dimensions.as_ref().is_none_or(|names| {
             metric.dimensions.len() == names.len()
@@ -117,7 +117,7 @@ impl Term {
     }
 }
 
-/// Reads the terms of a search. All of them must hold.
+/// Parses the terms of a search. All of them must match.
 fn terms(text: &str) -> Result<Vec<Term>, Fault> {
     let mut terms = Vec::new();
     let mut rest = text.trim_start();

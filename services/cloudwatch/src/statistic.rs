@@ -1,4 +1,4 @@
-//! The statistics of values: `Sum`, `p99`, `tm90`, `TM(10%:90%)` and their likes. Source:
+//! The statistics of values: `Sum`, `p99`, `tm90`, `TM(10%:90%)` and the like. Source:
 //! <https://docs.aws.amazon.com/AmazonCloudWatch/latest/monitoring/Statistics-definitions.html>
 
 use hearth_core::metrics::{Bin, Stats};
@@ -11,7 +11,7 @@ pub(crate) enum Statistic {
     Sum,
     Minimum,
     Maximum,
-    /// The value below which a share of the values is.
+    /// The value below which a given fraction of the values falls.
     Percentile(f64),
     /// A statistic of the values between two limits.
     Between(Kind, Limit, Limit),
@@ -32,10 +32,10 @@ pub(crate) enum Kind {
     PercentileRank,
 }
 
-/// A limit of values.
+/// A bound of a range of values.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Limit {
-    /// A share of the sorted values, from 0 to 1.
+    /// A fraction of the sorted values, from 0 to 1.
     Share(f64),
     /// A value.
     Value(f64),
@@ -59,7 +59,7 @@ fn limit(text: &str) -> Option<Limit> {
 }
 
 impl Statistic {
-    /// Returns the statistic with a name.
+    /// Parses the name of a statistic.
     pub(crate) fn parse(name: &str) -> Option<Self> {
         let simple = match name {
             "SampleCount" => Some(Self::SampleCount),
@@ -96,7 +96,7 @@ impl Statistic {
                 let (from, to) = range.split_once(':')?;
                 (limit(from)?, limit(to)?)
             }
-            // `tm90` has the lowest 90 percent.
+            // `tm90` covers the lowest 90 percent.
             None => (Limit::Open, Limit::Share(share(rest)?)),
         };
         Some(Self::Between(kind, from, to))
@@ -107,8 +107,8 @@ impl Statistic {
         matches!(self, Self::Percentile(_) | Self::Between(..))
     }
 
-    /// Returns the statistic of some values. `None`: it cannot be computed, since some values are
-    /// not known themselves.
+    /// Computes the statistic. `None`: it cannot be computed, because some of the individual values
+    /// are unknown.
     pub(crate) fn of(self, stats: &Stats) -> Option<f64> {
         if stats.count <= 0.0 {
             return None;
@@ -127,7 +127,7 @@ impl Statistic {
     }
 }
 
-/// Returns the value at a place among the sorted values.
+/// Returns the value at a position among the sorted values.
 fn percentile(bins: &[Bin], place: f64) -> f64 {
     let mut passed = 0.0;
     for bin in bins {
@@ -212,7 +212,7 @@ mod tests {
             ("IQM", 5.5),
         ] {
             let value = Statistic::parse(name).unwrap().of(&stats).unwrap();
-            // Values are known to one percent.
+            // Values are accurate to one percent.
             assert!(
                 (value - expected).abs() <= expected * 0.011,
                 "{name}: {value}"

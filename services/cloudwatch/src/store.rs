@@ -1,7 +1,7 @@
-//! The way to the values of metrics. One worker keeps the values of a request, and all workers are
-//! asked for values. The answers have also what this gateway has counted and not written yet.
+//! Access to metric values. One worker stores the values of a request, and reads query all workers.
+//! Results also include what this gateway has counted but not yet written.
 //!
-//! Without workers, as in tests, the counters of the node keep everything.
+//! Without workers, as in tests, the node's counters keep everything.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
@@ -23,16 +23,16 @@ use tracing::warn;
 
 use crate::model::codes;
 
-/// The time between two writes of what this gateway has counted.
+/// The interval between writes of this gateway's counts.
 const WRITE_EVERY: Duration = Duration::from_secs(10);
-/// The longest time of a worker for an answer.
+/// The timeout for a worker's response.
 const DEADLINE: Duration = Duration::from_secs(5);
-/// The most values of one message.
+/// The maximum number of values per message.
 const PART: usize = 5_000;
-/// The largest part of an answer, bytes. Workers send far smaller parts.
+/// The maximum size of a response chunk, in bytes. Workers send far smaller chunks.
 const PART_MAX_BYTES: usize = 16 << 20;
 
-/// The client of the metrics and the usage at a worker.
+/// The client for a worker's metrics and usage.
 pub type Client = MetricStoreClient<ClusterChannel>;
 
 /// Returns the clients of the connected workers. `None`: the node has no workers at all.
@@ -46,10 +46,10 @@ pub fn workers(cx: &Context) -> Option<Vec<(NodeId, Client)>> {
     Some(clients.collect())
 }
 
-/// Waits for an answer until the deadline.
+/// Waits for a response until the deadline.
 ///
 /// # Errors
-/// The worker refuses, or the time is over.
+/// The worker rejects the request, or the deadline expires.
 pub async fn within<T>(
     cx: &Context,
     asked: impl Future<Output = Result<T, Status>>,
@@ -61,14 +61,14 @@ pub async fn within<T>(
 }
 
 fn written(value: &impl Serialize) -> Vec<u8> {
-    // All these types have a JSON form.
+    // All these types serialize to JSON.
     serde_json::to_vec(value).unwrap_or_default()
 }
 
 /// Stores the values of one namespace. When this returns, a worker has them in its files.
 ///
 /// # Errors
-/// There is no room for new metrics, or no worker answers.
+/// There is no capacity for new metrics, or no worker responds.
 pub(crate) async fn add(cx: &Context, points: &[Point]) -> Result<(), Error> {
     let Some(mut workers) = workers(cx) else {
         cx.part::<Counters>().with(|table| {
@@ -114,7 +114,7 @@ async fn append(cx: &Context, workers: Vec<(NodeId, Client)>, part: &[Point]) ->
     Err(Error::new(codes::SERVICE_UNAVAILABLE, text))
 }
 
-/// Writes what this gateway has counted to the workers. Values that no worker takes are kept for
+/// Writes what this gateway has counted to the workers. Values that no worker accepts are kept for
 /// the next time.
 async fn write_counters(cx: &Context) {
     let Some(counters) = cx.platform.parts().get::<Counters>() else {
@@ -146,7 +146,7 @@ async fn write_counters(cx: &Context) {
     }
 }
 
-/// Writes the counters of this gateway again and again.
+/// Periodically writes this gateway's counters.
 pub(crate) fn work(cx: Context) -> Working {
     Box::pin(async move {
         loop {
@@ -156,10 +156,10 @@ pub(crate) fn work(cx: Context) -> Working {
     })
 }
 
-/// Reads the parts of an answer.
+/// Reads the chunks of a response.
 ///
 /// # Errors
-/// The worker refuses, or the answer is broken.
+/// The worker rejects the request, or the response is malformed.
 pub async fn collect<T: DeserializeOwned>(
     asked: impl Future<Output = Result<Response<Streaming<pb::MetricsPart>>, Status>>,
 ) -> Result<Vec<T>, Status> {
@@ -173,8 +173,8 @@ pub async fn collect<T: DeserializeOwned>(
     Ok(all)
 }
 
-/// Returns the parts of the answers of all workers. A worker that does not answer is left out, as
-/// its logs are.
+/// Merges the response chunks of all workers. A worker that does not respond is left out, as it is
+/// for logs.
 fn answered<T>(answers: Vec<(NodeId, Result<Vec<T>, Status>)>) -> impl Iterator<Item = T> {
     answers.into_iter().flat_map(|(id, answer)| {
         answer.unwrap_or_else(|status| {
@@ -184,7 +184,7 @@ fn answered<T>(answers: Vec<(NodeId, Result<Vec<T>, Status>)>) -> impl Iterator<
     })
 }
 
-/// Returns the values that a query wants, by metric and time, and whether all workers answered.
+/// Returns the values that match a query, by metric and time, and whether all workers responded.
 pub(crate) async fn read(cx: &Context, query: &Query) -> (Vec<Row>, bool) {
     let account = cx.account();
     let counters = cx.part::<Counters>();
@@ -207,7 +207,7 @@ pub(crate) async fn read(cx: &Context, query: &Query) -> (Vec<Row>, bool) {
     (metrics::merge(answered(answers).chain(own)), is_complete)
 }
 
-/// Returns the metrics that a question is about, sorted by their keys.
+/// Returns the metrics that match a query, sorted by their keys.
 pub(crate) async fn list(cx: &Context, listing: &Listing) -> Vec<Metric> {
     let account: &AccountId = cx.account();
     let counters = cx.part::<Counters>();

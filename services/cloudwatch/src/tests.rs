@@ -1,4 +1,5 @@
-//! Metrics and alarms on a platform in memory, with services that note what alarms send them.
+//! Tests of metrics and alarms on an in-memory platform, with fake services that record what alarms
+//! send them.
 
 use std::sync::{Arc, Mutex};
 
@@ -14,10 +15,10 @@ const NOW_S: u64 = 1_700_000_000;
 const TOPIC: &str = "arn:aws:sns:us-east-1:123456789012:t";
 const FUNCTION: &str = "arn:aws:lambda:us-east-1:123456789012:function:f";
 
-/// The inputs that the other services got.
+/// The inputs that the other services received.
 type Seen = Arc<Mutex<Vec<Value>>>;
 
-/// Makes a service with one operation, which notes its inputs.
+/// Creates a fake service with one operation, which records its inputs.
 fn fake(name: &str, operation: &'static str, seen: &Seen) -> Service {
     let any = json!({"shape": "Any"});
     let model = json!({
@@ -101,7 +102,7 @@ impl World {
         self.ok("PutMetricData", input);
     }
 
-    /// Makes an alarm for more than 5 in one minute.
+    /// Creates an alarm for more than 5 in one minute.
     fn alarm(&self, name: &str, action: &str) {
         let input = json!({
             "AlarmName": name, "Namespace": "n", "MetricName": "m", "Statistic": "Sum", "Period": 60,
@@ -111,7 +112,7 @@ impl World {
         self.ok("PutMetricAlarm", input);
     }
 
-    /// Lets minutes pass.
+    /// Advances the clock by some minutes.
     fn pass(&self, minutes: u64) {
         for _ in 0..minutes * 6 {
             self.memory.advance(10_000);
@@ -260,7 +261,7 @@ fn wrong_requests_have_the_errors_of_aws() {
     }
 }
 
-/// Every gateway evaluates what was stored, so an alarm must not take its memory.
+/// Every gateway evaluates what was stored, so an alarm must not exhaust its memory.
 #[test]
 fn alarms_that_cannot_be_evaluated_are_refused() {
     let world = World::new();
@@ -283,7 +284,7 @@ fn alarms_that_cannot_be_evaluated_are_refused() {
     put(json!([query]), 1_440).unwrap();
 }
 
-/// A policy that denies tags for an alarm was asked about the ARN of the request.
+/// A policy that denies tags for an alarm was evaluated for the ARN of the request.
 #[test]
 fn tags_need_the_own_arn_of_a_resource() {
     let world = World::new();
@@ -320,7 +321,7 @@ fn an_alarm_tells_its_topic_and_the_bus_once() {
         (detail["state"]["value"].as_str(), events.len()),
         (Some("ALARM"), 1)
     );
-    // The value is too old at some time.
+    // Eventually the value is too old.
     world.pass(10);
     assert_eq!(world.state("a"), "INSUFFICIENT_DATA");
     assert_eq!(taken(&world.topic).len(), 0);

@@ -1,6 +1,6 @@
-//! The evaluations of an account's alarms by the clock. The message log always has the next one,
-//! and any gateway makes it. So there is one evaluation at a time, and the loss of a gateway delays
-//! it but loses none.
+//! Periodic evaluation of an account's alarms. The message log always holds the next evaluation,
+//! and any gateway can run it. So only one evaluation runs at a time, and losing a gateway delays
+//! it but does not lose it.
 
 use std::pin::pin;
 use std::sync::OnceLock;
@@ -25,23 +25,24 @@ use crate::{composites, data, times};
 /// The time between two evaluations, if an alarm has periods of less than a minute.
 const STEP_S: u64 = 10;
 const MINUTE_S: u64 = 60;
-/// The time that values have to arrive, before they are evaluated. Gateways write what they have
-/// counted every 10 seconds, and the writing takes a moment.
+/// How long to wait for values to arrive before evaluating them. Gateways write their counts every
+/// 10 seconds, and writing takes a moment.
 const DELAY_S: u64 = 15;
-/// The longest time for the alarms of an evaluation. It is shorter than that of an attempt. Alarms
-/// without an evaluation wait for the next one.
+/// The time limit for evaluating all alarms, shorter than that of a delivery attempt. Alarms that
+/// were not evaluated wait for the next evaluation.
 const EVALUATION_MAX: Duration = Duration::from_secs(35);
-/// The time after the end of a period in which a failed evaluation is repeated. It covers the lease
-/// of a lost gateway and an election. Later evaluations do what they can, so that they catch up.
+/// How long after the end of a period a failed evaluation is retried. It covers the lease of a lost
+/// gateway and an election. Later evaluations are best effort, so that they catch up.
 const REPEAT_S: u64 = 150;
-/// The time after which evaluations are not made up for. They look back, so the states are right.
+/// Evaluations that are later than this are skipped. Evaluations look at past periods, so the
+/// states are still correct.
 const LATE_S: u64 = 3_600;
-/// The most values in the data of a reason, as AWS shows them.
+/// The maximum number of values in the data of a reason, as AWS shows them.
 const DATA_MAX: usize = 45;
-/// The alarms that are evaluated at the same time.
+/// The number of alarms evaluated concurrently.
 const AT_ONCE: usize = 16;
 
-/// Asks for the evaluation of a time. The same time again is the same evaluation.
+/// Schedules the evaluation for a time. Scheduling the same time again is idempotent.
 async fn promise(cx: &Context, at_s: u64) -> Result<(), Error> {
     let id = format!("cw/{}/{at_s}", cx.account().as_str());
     let due_ms = (at_s + DELAY_S) * 1_000;
@@ -51,16 +52,16 @@ async fn promise(cx: &Context, at_s: u64) -> Result<(), Error> {
         .await
 }
 
-/// Asks for an evaluation soon. Its period ends after this moment, so it has all values so far.
+/// Schedules an evaluation soon. Its period ends after this moment, so it has all values so far.
 ///
 /// # Errors
-/// The log does not take it.
+/// The log does not accept it.
 pub(crate) async fn begin(cx: &Context) -> Result<(), Error> {
     let now_s = cx.platform.unix_ms() / 1_000;
     promise(cx, now_s - now_s % STEP_S + STEP_S).await
 }
 
-/// Begins anew where the log has lost the next evaluation.
+/// Restarts the schedule if the log has lost the next evaluation.
 pub(crate) fn keep_up(cx: &Context) -> Kept<'_> {
     Box::pin(async move {
         let (found, _) = cx.scan::<Alarm>("", None, 1).await?;
@@ -130,8 +131,8 @@ impl Watched {
         })
     }
 
-    /// Whether an evaluation of a time includes the alarm. New alarms do not wait for the end of a
-    /// minute, unless the sum of a part of it could be too low for them.
+    /// Whether the alarm is due in the evaluation for a time. New alarms do not wait for the end of
+    /// a minute, unless the sum over a partial minute could be too low for them.
     fn is_due(&self, at_s: u64) -> bool {
         let state = &self.found.value.state;
         let is_new = state.value == INSUFFICIENT && self.found.value.changes.is_empty();
@@ -224,11 +225,11 @@ struct Evaluated {
     value: f64,
 }
 
-/// Evaluates the account's alarms at a time, and then asks for the next evaluation. So late
-/// evaluations do not overtake each other. If this gateway is lost, another one begins again.
+/// Evaluates the account's alarms at a time, and then schedules the next evaluation, so late
+/// evaluations do not overtake each other. If this gateway is lost, another one starts over.
 ///
 /// # Errors
-/// The store, the message log or a worker does not answer. The evaluation must be repeated.
+/// The store, the message log or a worker does not respond. The evaluation must be retried.
 pub(crate) async fn tick(cx: &Context, at_s: u64) -> Result<(), Error> {
     let (mut metric, mut composite) = (Vec::new(), Vec::new());
     cx.each::<Alarm>("", |found| {

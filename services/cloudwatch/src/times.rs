@@ -1,4 +1,4 @@
-//! Times in the forms of alarms' texts.
+//! Time formats used in alarm texts.
 
 use time::OffsetDateTime;
 

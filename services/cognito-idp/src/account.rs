@@ -1,4 +1,4 @@
-//! The operations of users on themselves. An access token proves the user's identity.
+//! Self-service operations of users. An access token proves the user's identity.
 
 use hearth_kit::{Context, Error};
 
@@ -121,7 +121,7 @@ pub(crate) async fn update_user_attributes(
             metadata: &metadata,
         };
         let purpose = match value {
-            // The code belongs to this value alone.
+            // The code is valid only for this value.
             Some(value) => format!("{attribute}={value}"),
             None => attribute.to_owned(),
         };
@@ -203,7 +203,7 @@ pub(crate) async fn delete_user(cx: &Context, input: DeleteUserRequest) -> Resul
     bearer.home.remove(&bearer.user.name).await
 }
 
-/// Ends all sessions of a user.
+/// Revokes all sessions of a user.
 pub(crate) async fn sign_out(home: &Home, user: &str) -> Result<(), Error> {
     let now_ms = home.now_ms();
     let change = |user: &mut User, _: &mut Secrets| {
@@ -223,7 +223,8 @@ pub(crate) async fn global_sign_out(
     Ok(GlobalSignOutResponse::default())
 }
 
-/// Ends the session of a refresh token. An unknown token is no failure: "the request succeeds".
+/// Revokes the session of a refresh token. An unknown token is not an error: "the request
+/// succeeds".
 pub(crate) async fn revoke(attempt: &Attempt, token: &str) -> Result<(), Error> {
     if !is_revocable(&attempt.app) {
         let text = "Token revocation is not enabled for the client.";
@@ -247,7 +248,7 @@ pub(crate) async fn revoke(attempt: &Attempt, token: &str) -> Result<(), Error> 
     }
 }
 
-/// Finds a client that proves its identity by its secret, if it has one.
+/// Finds a client and authenticates it by its secret, if it has one.
 async fn proven(
     cx: &Context,
     (client, secret): (&str, Option<&str>),

@@ -22,21 +22,21 @@ use crate::users::{Claiming, shown};
 use crate::{account, passwords, signup, triggers};
 
 const DAY_MS: u64 = 24 * 3_600_000;
-/// The client in the events of requests without one.
+/// The client id in the events of requests that have no client.
 const NO_CLIENT: &str = "CLIENT_ID_NOT_APPLICABLE";
-/// Users in a page of a list.
+/// The number of users per page.
 pub(crate) const PAGE: usize = 60;
-/// Parts of a list that a request with a filter reads. The whole pool has no more.
+/// The maximum number of list batches that a filtered request reads. This covers the whole pool.
 const PARTS_MAX: usize = 100;
 
-/// Returns the end of a temporary password that is made now.
+/// Returns the expiry time of a temporary password created now.
 fn temporary_until(home: &Home) -> u64 {
     let policy = passwords::policy(home);
     let days = policy.temporary_password_validity_days.unwrap_or(7);
     home.now_ms() + u64::try_from(days).unwrap_or_default() * DAY_MS
 }
 
-/// Sends the invitation to a new user, or once more.
+/// Sends or resends the invitation to a new user.
 async fn invite(
     home: &Home,
     input: &AdminCreateUserRequest,
@@ -272,7 +272,7 @@ pub(crate) async fn admin_user_global_sign_out(
     Ok(AdminUserGlobalSignOutResponse::default())
 }
 
-/// Returns the name in the token of a page.
+/// Returns the name in a pagination token.
 pub(crate) fn after(token: Option<&str>) -> Result<Option<String>, Error> {
     let Some(token) = token else {
         return Ok(None);
@@ -287,7 +287,7 @@ pub(crate) fn limit(limit: Option<i32>) -> usize {
     limit.filter(|limit| *limit > 0).unwrap_or(PAGE).min(PAGE)
 }
 
-/// Returns a page of the users that match. A part of the list may have none of them.
+/// Returns a page of matching users. A batch of the list may contain none.
 pub(crate) async fn matching(
     home: &Home,
     (token, limit): (Option<&str>, usize),

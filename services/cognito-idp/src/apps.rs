@@ -1,4 +1,4 @@
-//! Authenticator apps: codes by time (RFC 6238), which AWS calls software tokens.
+//! Authenticator apps: time-based codes (RFC 6238), which AWS calls software tokens.
 
 use aws_lc_rs::constant_time::verify_slices_are_equal;
 use aws_lc_rs::hmac;
@@ -21,10 +21,10 @@ use crate::{passwords, sealing};
 const SECRET_LEN: usize = 20;
 const STEP_MS: u64 = 30_000;
 const SETUP: &str = "MFA_SETUP";
-/// The letters of base32 (RFC 4648).
+/// The base32 alphabet (RFC 4648).
 const DIGITS: &[u8; 32] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZ234567";
 
-/// Returns a secret as apps take it. Five bytes are eight letters.
+/// Encodes a secret in the form that apps accept. Five bytes become eight letters.
 fn shown(secret: &[u8]) -> String {
     let letters = secret.chunks_exact(5).flat_map(|chunk| {
         let number = chunk
@@ -38,7 +38,7 @@ fn shown(secret: &[u8]) -> String {
     letters.collect()
 }
 
-/// Returns the code of a half minute.
+/// Returns the code for a 30-second time step.
 pub(crate) fn code(secret: &[u8], step: u64) -> String {
     let key = hmac::Key::new(hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY, secret);
     let tag = hmac::sign(&key, &step.to_be_bytes());
@@ -49,7 +49,7 @@ pub(crate) fn code(secret: &[u8], step: u64) -> String {
     format!("{:06}", (number & 0x7fff_ffff) % 1_000_000)
 }
 
-/// Returns the half minute after `used` whose code this is. The clocks may differ by one.
+/// Returns the time step after `used` that this code belongs to. The clocks may differ by one step.
 fn step(secret: &[u8], given: &str, (now_ms, used): (u64, u64)) -> Option<u64> {
     let now = now_ms / STEP_MS;
     let is_given = |step: &u64| {
@@ -196,7 +196,7 @@ async fn prefer(
     home.change(user, Claiming::Free, change).await
 }
 
-/// Refuses codes by telephone or e-mail as a second factor.
+/// Rejects codes by telephone or e-mail as a second factor.
 fn check_kinds(is_sms: Option<bool>, is_mail: Option<bool>) -> Result<(), Error> {
     match [is_sms, is_mail].contains(&Some(true)) {
         true => Err(invalid(

@@ -9,7 +9,8 @@ use crate::documents::{Object, User, lists, part};
 use crate::home::{App, Home, invalid, unauthorized};
 use crate::model::{AttributeType, SchemaAttributeType};
 
-/// Attributes of a pool's own. <https://docs.aws.amazon.com/cognito/latest/developerguide/limits.html>
+/// The maximum number of custom attributes.
+/// <https://docs.aws.amazon.com/cognito/latest/developerguide/limits.html>
 const CUSTOM_MAX: usize = 50;
 const VALUE_MAX: usize = 2_048;
 /// The attributes of OpenID Connect that all pools have.
@@ -62,8 +63,8 @@ fn standard(name: &str) -> Value {
     attribute
 }
 
-/// Returns the schema of a pool: the standard attributes with the changes of a request, and those
-/// of the pool's own.
+/// Returns the schema of a pool: the standard attributes with the changes of a request, and the
+/// custom attributes.
 pub(crate) fn schema(wanted: &[Value]) -> Result<Vec<Value>, Error> {
     let mut all: Vec<Value> = STANDARD.map(standard).into();
     for one in wanted {
@@ -81,7 +82,7 @@ pub(crate) fn schema(wanted: &[Value]) -> Result<Vec<Value>, Error> {
     Ok(all)
 }
 
-/// Returns an attribute of the pool's own with its defaults.
+/// Returns a custom attribute with its defaults.
 pub(crate) fn custom(wanted: &Value) -> Result<Value, Error> {
     let name = wanted["Name"].as_str().unwrap_or_default();
     if name.is_empty() || wanted["Required"] == true {
@@ -113,7 +114,7 @@ pub(crate) fn custom(wanted: &Value) -> Result<Value, Error> {
     Ok(attribute)
 }
 
-/// Checks the number of the pool's own attributes.
+/// Checks the number of custom attributes.
 pub(crate) fn check_custom(all: &[Value]) -> Result<(), Error> {
     match all.len() <= STANDARD.len() + CUSTOM_MAX {
         true => Ok(()),
@@ -147,7 +148,7 @@ fn is_email(value: &str) -> bool {
     !name.is_empty() && !host.is_empty() && !value.contains(char::is_whitespace)
 }
 
-/// Returns why an attribute cannot have a value.
+/// Returns the reason why a value is invalid for an attribute.
 fn fault(known: &SchemaAttributeType, value: &str) -> Option<String> {
     let limit = |limit: Option<&String>| limit.and_then(|limit| limit.parse::<f64>().ok());
     let length = u32::try_from(value.chars().count()).unwrap_or(u32::MAX);
@@ -185,7 +186,7 @@ fn fault(known: &SchemaAttributeType, value: &str) -> Option<String> {
     is_over.then(|| "The value is greater than the maximum".to_owned())
 }
 
-/// Checks new values by the schema of the pool. `before` is the user as it is.
+/// Validates new values against the pool's schema. `before` is the user's current state.
 pub(crate) fn check(
     settings: &Object,
     values: &BTreeMap<String, String>,
@@ -300,7 +301,8 @@ pub(crate) fn apply(user: &mut User, values: &BTreeMap<String, String>) {
     }
 }
 
-/// Returns the address that the pool verifies by itself, if the user has one that is not verified.
+/// Returns the address that the pool verifies automatically, if the user has one that is not
+/// verified.
 pub(crate) fn unverified(home: &Home, user: &User) -> Option<&'static str> {
     let is_sent = |name: &&str| {
         let is_chosen = lists(home.settings(), "AutoVerifiedAttributes", name);

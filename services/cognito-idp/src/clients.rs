@@ -49,7 +49,7 @@ fn settings(mut given: Object) -> Result<Object, Error> {
     Ok(given)
 }
 
-/// Returns the answer with a client.
+/// Returns the response that describes a client.
 fn shown(app: &App) -> Value {
     let Found {
         name,

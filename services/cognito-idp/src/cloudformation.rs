@@ -90,14 +90,14 @@ const TYPES: &[Type] = &[
     },
 ];
 
-/// Makes a client. A template may leave its name out, and the operation may not.
+/// Creates a client. The name is optional in a template but required by the operation.
 async fn create_client(job: &Job<'_>) -> Result<Physical, Failure> {
     let mut input = job.properties.clone();
     input.insert("ClientName".to_owned(), job.name("ClientName", 128).into());
     CLIENT.create_of(job, input).await
 }
 
-/// Changes a client. The operation resets the members that it does not get.
+/// Updates a client. The operation resets the members that it does not receive.
 async fn update_client(job: &Job<'_>) -> Result<Physical, Failure> {
     let mut input = job.properties.clone();
     input.insert("ClientId".to_owned(), job.id().into());
@@ -107,7 +107,7 @@ async fn update_client(job: &Job<'_>) -> Result<Physical, Failure> {
     job.unchanged().await
 }
 
-/// Returns the properties of a pool with the names of the operations.
+/// Returns the properties of a pool under the names that the operations use.
 fn pool(job: &Job<'_>) -> Map<String, Value> {
     let mut input = job.properties.clone();
     let name = job.name("UserPoolName", 128);
@@ -136,7 +136,7 @@ async fn create_pool(job: &Job<'_>) -> Result<Physical, Failure> {
     Ok(physical(id, attributes, Value::Null))
 }
 
-/// Changes a pool. A new pool would have no users, so no change replaces it.
+/// Updates a pool. A new pool would have no users, so no change replaces it.
 async fn update_pool(job: &Job<'_>) -> Result<Physical, Failure> {
     let id = json!({ "UserPoolId": job.id() });
     if job.changed.contains("Schema") {
@@ -176,7 +176,7 @@ async fn domain(job: &Job<'_>, operation: &str) -> Result<Physical, Failure> {
     Ok(physical(domain, attributes, handle))
 }
 
-/// Makes or changes something whose name is its id. A template may leave the name out.
+/// Creates or updates a resource whose name is its id. A template may leave the name out.
 async fn named(
     job: &Job<'_>,
     operation: &str,

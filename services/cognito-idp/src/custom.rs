@@ -1,4 +1,4 @@
-//! Sign-in by challenges that the functions of the pool define. Source:
+//! Sign-in with custom challenges defined by the pool's Lambda functions. Source:
 //! <https://docs.aws.amazon.com/cognito/latest/developerguide/user-pool-lambda-challenge.html>
 
 use hearth_kit::{Error, Found};
@@ -71,7 +71,7 @@ pub(crate) async fn next(
     attempt.ask(NAME, user, (parameters, state))
 }
 
-/// Has the functions check an answer.
+/// Has the functions verify a challenge answer.
 pub(crate) async fn answer(
     attempt: &Attempt,
     (session, user): (&Session, &Found<User>),

@@ -11,7 +11,7 @@ use serde_json::{Map, Value};
 
 use crate::model::codes;
 
-/// Members by AWS's names.
+/// Members keyed by AWS's names.
 pub(crate) type Object = Map<String, Value>;
 
 /// Reads a member of settings. A missing one has its default.
@@ -21,7 +21,7 @@ pub(crate) fn part<T: DeserializeOwned + Default>(settings: &Object, name: &str)
     part.unwrap_or_default()
 }
 
-/// Whether a list in settings has a text.
+/// Whether a list in settings contains a string.
 pub(crate) fn lists(settings: &Object, name: &str, text: &str) -> bool {
     let list = settings.get(name).and_then(Value::as_array);
     list.is_some_and(|list| list.iter().any(|one| one == text))
@@ -45,7 +45,7 @@ pub(crate) struct Pool {
     pub(crate) key_id: String,
     /// The public key, in DER (PKCS #1).
     pub(crate) public: Blob,
-    /// The name of the pool's domain, and the domain of the account's own.
+    /// The pool's prefix domain and its custom domain.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) domains: BTreeSet<String>,
 }
@@ -71,7 +71,7 @@ impl Watched for Pool {
 pub(crate) struct Keys {
     /// The private key that signs tokens, in DER (PKCS #8).
     pub(crate) signing: Blob,
-    /// The key of texts that clients keep for the pool.
+    /// The key that encrypts the data that clients hold for the pool.
     pub(crate) sealing: Blob,
 }
 
@@ -102,7 +102,7 @@ impl Watched for Client {
     }
 }
 
-/// A domain with the pages of a pool. Its document has the domain's name.
+/// A domain that hosts a pool's sign-in pages. Its document has the domain's name.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Domain {
     pub(crate) pool: String,
@@ -130,7 +130,7 @@ impl Watched for Domain {
 /// A group of users.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Group {
-    /// A random id. A new group with the name of a deleted one has no members of that.
+    /// A random id. A new group with the name of a deleted one does not inherit its members.
     pub(crate) id: String,
     pub(crate) created_ms: u64,
     pub(crate) modified_ms: u64,
@@ -216,7 +216,7 @@ impl Stored for User {
 }
 
 impl User {
-    /// Returns an attribute. A missing one is an empty text.
+    /// Returns an attribute. A missing one is an empty string.
     pub(crate) fn attribute(&self, name: &str) -> &str {
         self.attributes.get(name).map_or("", String::as_str)
     }
@@ -230,15 +230,15 @@ impl User {
 /// Sessions whose tokens are no longer valid.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Ended {
-    /// All sessions that began up to this time have ended.
+    /// All sessions that started up to this time are revoked.
     #[serde(default)]
     pub(crate) until_ms: u64,
-    /// Single sessions that have ended.
+    /// Individually revoked sessions.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) sessions: BTreeSet<String>,
 }
 
-/// Wrong passwords and codes since the last right one.
+/// Wrong passwords and codes since the last correct one.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Failures {
     #[serde(default)]
@@ -252,7 +252,7 @@ pub(crate) struct Failures {
 pub(crate) struct Secrets {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) password: Option<Password>,
-    /// The end of a temporary password.
+    /// The expiry time of a temporary password.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) password_until_ms: Option<u64>,
     /// Codes that were sent to the user, by their purpose.
@@ -261,10 +261,10 @@ pub(crate) struct Secrets {
     /// The secret of the user's authenticator app.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) app: Option<Blob>,
-    /// The secret of an app that has shown no code yet.
+    /// The secret of an app that has not been verified with a code yet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) new_app: Option<Blob>,
-    /// The number of the half minute whose code was used last.
+    /// The number of the 30-second time step whose code was used last.
     #[serde(default)]
     pub(crate) app_step: u64,
 }
@@ -273,7 +273,7 @@ impl Secrets {
     /// Reads the secret part of a user's document.
     pub(crate) fn of(found: &Found<User>) -> Result<Self, Error> {
         let text = found.secret.as_deref().unwrap_or("{}");
-        // The error of the parser may have a part of the text.
+        // The parser's error may contain part of the secret text.
         hearth_core::json::from_str(text)
             .map_err(|_| broken("The secrets of a user cannot be read."))
     }
@@ -299,12 +299,12 @@ pub(crate) struct Password {
 pub(crate) struct Code {
     pub(crate) text: String,
     pub(crate) until_ms: u64,
-    /// The number of codes that were sent in a row, with this one.
+    /// The number of codes that were sent in a row, including this one.
     #[serde(default)]
     pub(crate) sent: u32,
 }
 
-/// Returns a failure of the service itself.
+/// Returns an internal error.
 pub(crate) fn broken(text: &str) -> Error {
     Error::new(codes::INTERNAL_ERROR, text)
 }

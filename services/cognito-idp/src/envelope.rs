@@ -35,7 +35,8 @@ fn put(message: &mut Vec<u8>, bytes: &[u8]) {
     message.extend(bytes);
 }
 
-/// Returns the message with a text. The data key is used only once, so the nonces are numbers.
+/// Returns the message that carries a plaintext. The data key is used only once, so the nonces are
+/// counters.
 pub(crate) fn message(id: [u8; 16], key: &DataKey, pool: &str, plain: &[u8]) -> Option<Vec<u8>> {
     let aead = LessSafeKey::new(UnboundKey::new(&AES_256_GCM, &key.plain).ok()?);
     let seal = |number: u8, facts: &[u8], text: &[u8]| {
@@ -67,7 +68,7 @@ pub(crate) fn message(id: [u8; 16], key: &DataKey, pool: &str, plain: &[u8]) -> 
     Some(message)
 }
 
-/// Encrypts a code with the pool's key of KMS.
+/// Encrypts a code with the pool's KMS key.
 pub(crate) async fn encrypt(home: &Home, code: &str) -> Result<String, Error> {
     let functions = home.settings().get("LambdaConfig");
     let key_id = functions.and_then(|functions| functions.get("KMSKeyID"));

@@ -29,7 +29,7 @@ pub(crate) struct Filter {
 }
 
 impl Filter {
-    /// Reads a filter.
+    /// Parses a filter.
     pub(crate) fn read(text: &str) -> Result<Self, Error> {
         let fault = || invalid("Error while parsing filter");
         if text.trim().is_empty() {

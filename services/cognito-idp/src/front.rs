@@ -1,5 +1,5 @@
-//! The addresses that user pools serve: operations that need no signature, the keys of the pools,
-//! and their pages.
+//! The HTTP endpoints that user pools serve: unsigned operations, the pools' public keys, and their
+//! hosted pages.
 
 use std::sync::LazyLock;
 
@@ -52,7 +52,7 @@ const NOBODY: &str = "000000000000";
 /// The service, for requests that need no signature.
 static SERVICE: LazyLock<Service> = LazyLock::new(crate::service);
 
-/// Returns the addresses that the service serves itself.
+/// Returns the endpoints that the service serves itself.
 pub(crate) fn front() -> Front {
     Front {
         name: "UserPools",
@@ -69,14 +69,14 @@ fn header<'a>(parts: &'a Parts, name: &str) -> &'a str {
         .unwrap_or_default()
 }
 
-/// Whether a request is one for an operation that needs no signature.
+/// Whether a request is for an operation that needs no signature.
 fn is_open(parts: &Parts) -> bool {
     let operation = header(parts, TARGET).strip_prefix(SERVICE_TARGET);
     operation.is_some_and(|operation| OPEN.contains(&operation))
         && !parts.headers.contains_key(AUTHORIZATION)
 }
 
-/// Whether a browser asks if a page may send such a request.
+/// Whether a request is a browser's CORS preflight for such an operation.
 fn is_preflight(parts: &Parts) -> bool {
     parts.method == Method::OPTIONS
         && parts.uri.path() == "/"
@@ -84,7 +84,7 @@ fn is_preflight(parts: &Parts) -> bool {
         && header(parts, ACCESS_CONTROL_REQUEST_HEADERS.as_str()).contains(TARGET)
 }
 
-/// Returns the pool and the name of the document about its keys that a path names.
+/// Parses a path into the pool and the name of its key document.
 fn document_of(path: &str) -> Option<(&str, &str)> {
     let (pool, name) = path.strip_prefix('/')?.split_once("/.well-known/")?;
     [CONFIGURATION, "jwks.json"]
@@ -102,7 +102,7 @@ fn owner(mirror: &Mirror, parts: &Parts) -> Option<AccountId> {
     pages::place(mirror, parts).map(|place| place.account)
 }
 
-/// Returns the answer with a JSON document.
+/// Returns a JSON response.
 pub(crate) fn json_answer(status: StatusCode, body: &Value) -> Response<Bytes> {
     let mut response = Response::new(Bytes::from(body.to_string()));
     *response.status_mut() = status;
@@ -111,8 +111,7 @@ pub(crate) fn json_answer(status: StatusCode, body: &Value) -> Response<Bytes> {
     response
 }
 
-/// Returns a document about the keys of a pool. `base` is the address of the pool, with which links
-/// begin.
+/// Returns a document about the keys of a pool. `base` is the pool's URL, which links start with.
 fn document(mirror: &Mirror, path: &str, base: &str) -> Option<Response<Bytes>> {
     let (id, name) = document_of(path)?;
     let (_, known) = mirror.by_id::<Pool>(id)?;
@@ -147,8 +146,8 @@ fn document(mirror: &Mirror, path: &str, base: &str) -> Option<Response<Bytes>> 
     Some(json_answer(StatusCode::OK, &document))
 }
 
-/// Returns the answer of an issuer to a request of the cluster itself, if the issuer is a user pool
-/// of the cluster. So authorizers need no network, in which AWS's name leads to AWS.
+/// Returns an issuer's response to a cluster-internal request, if the issuer is one of the
+/// cluster's user pools. Authorizers thus avoid the network, where AWS's host name resolves to AWS.
 pub fn issued(mirror: &Mirror, request: &Parts) -> Option<Response<Bytes>> {
     let host = request.uri.host()?;
     let is_issuer = host.starts_with("cognito-idp.") && host.ends_with(".amazonaws.com");
@@ -173,7 +172,7 @@ fn serve(cx: &Context, request: Request<Bytes>) -> Served<'_> {
                 None => pages::serve(cx, &parts, &body).await,
             }
         };
-        // Answers give no rights: browsers send no credentials of their own to a `*`.
+        // Responses grant no access: browsers do not send their own credentials to a `*`.
         let any = HeaderValue::from_static("*");
         let headers = response.headers_mut();
         headers.entry(ACCESS_CONTROL_ALLOW_ORIGIN).or_insert(any);

@@ -175,7 +175,7 @@ pub(crate) async fn admin_remove_user_from_group(
     home.change(&user.name, Claiming::Free, change).await
 }
 
-/// Returns the groups of a user that exist, the strongest ones first.
+/// Returns the groups of a user that exist, highest precedence first.
 pub(crate) async fn of_user(home: &Home, user: &User) -> Result<Vec<Found<Group>>, Error> {
     if user.groups.is_empty() {
         return Ok(Vec::new());

@@ -1,4 +1,4 @@
-//! A user pool in the context of its owner, and one of its clients.
+//! A user pool bound to its owner's context, and one of its app clients.
 
 use std::collections::BTreeMap;
 
@@ -14,37 +14,37 @@ use crate::model::codes;
 const HOUR_S: u64 = 3_600;
 const DAY_S: u64 = 24 * HOUR_S;
 
-/// A user pool in the context of its owner.
+/// A user pool bound to its owner's context.
 #[derive(Clone, Debug)]
 pub(crate) struct Home {
     pub(crate) cx: Context,
     pub(crate) pool: Found<Pool>,
 }
 
-/// Returns the refusal of a pool that does not exist.
+/// Returns the error for a pool that does not exist.
 pub(crate) fn no_pool(id: &str) -> Error {
     let text = format!("User pool {id} does not exist.");
     Error::new(codes::RESOURCE_NOT_FOUND, text)
 }
 
-/// Returns the refusal of a client that does not exist.
+/// Returns the error for a client that does not exist.
 pub(crate) fn no_client(id: &str) -> Error {
     let text = format!("User pool client {id} does not exist.");
     Error::new(codes::RESOURCE_NOT_FOUND, text)
 }
 
-/// Returns the refusal of an input.
+/// Returns the error for invalid input.
 pub(crate) fn invalid(text: impl Into<String>) -> Error {
     Error::new(codes::INVALID_PARAMETER, text)
 }
 
-/// Returns the refusal of a user or a client that has not proved its identity.
+/// Returns the error for a user or client that failed to authenticate.
 pub(crate) fn unauthorized(text: impl Into<String>) -> Error {
     Error::new(codes::NOT_AUTHORIZED, text)
 }
 
-/// Returns the refusal of something that this gateway does not know. A gateway that has just
-/// started does not know everything yet, and clients try again after such a failure.
+/// Returns the error for a resource that this gateway does not know. A gateway that has just
+/// started may not know everything yet, so it returns a failure that clients retry.
 fn unknown(cx: &Context, refusal: Error) -> Error {
     match cx.platform.mirror().is_complete() {
         true => refusal,
@@ -90,7 +90,7 @@ impl Home {
         &self.pool.name
     }
 
-    /// Returns the name of the document of something in the pool.
+    /// Returns the document name of a resource in the pool.
     pub(crate) fn name(&self, own: &str) -> String {
         format!("{}/{own}", self.id())
     }
@@ -109,13 +109,12 @@ impl Home {
     /// Returns the secret keys of the pool.
     pub(crate) fn keys(&self) -> Result<Keys, Error> {
         let text = self.pool.secret.as_deref().unwrap_or_default();
-        // The error of the parser may have a part of the text.
+        // The parser's error may contain part of the secret text.
         hearth_core::json::from_str(text)
             .map_err(|_| broken("The keys of the pool cannot be read."))
     }
 
-    /// Returns bytes for the answer about a user who does not exist. They are the same ones each
-    /// time.
+    /// Returns deterministic bytes for the simulated response about a user who does not exist.
     pub(crate) fn invented(&self, login: &str) -> Result<[u8; 32], Error> {
         let key = hmac::Key::new(hmac::HMAC_SHA256, &self.keys()?.sealing);
         let tag = hmac::sign(&key, self.document(login).as_bytes());
@@ -125,13 +124,13 @@ impl Home {
             .map_err(|_| broken("The answer cannot be made."))
     }
 
-    /// Returns the time.
+    /// Returns the current time.
     pub(crate) fn now_ms(&self) -> u64 {
         self.cx.platform.unix_ms()
     }
 }
 
-/// A client of a pool.
+/// An app client of a pool.
 #[derive(Clone, Debug)]
 pub(crate) struct App(pub(crate) Found<Client>);
 
@@ -146,13 +145,14 @@ impl App {
         &self.0.value.settings
     }
 
-    /// Whether a request for a missing user has the answer of one with a wrong password.
+    /// Whether a request for a missing user gets the same response as one with a wrong password.
     pub(crate) fn hides_missing_users(&self) -> bool {
         let setting = self.settings().get("PreventUserExistenceErrors");
         setting.is_some_and(|setting| setting == "ENABLED")
     }
 
-    /// Whether users can read an attribute in this client. Without a list, the client has all.
+    /// Whether users can read an attribute in this client. Without a list, all attributes are
+    /// readable.
     pub(crate) fn reads(&self, name: &str) -> bool {
         let is_limited = self.settings().contains_key("ReadAttributes");
         !is_limited || name == "sub" || lists(self.settings(), "ReadAttributes", name)
@@ -177,8 +177,8 @@ impl App {
         count.map_or(default_s, |count| count.saturating_mul(unit_s))
     }
 
-    /// Checks that the client may use a flow of authentication. Clients without a list may use
-    /// those that show no password. The names without `ALLOW_` are those of older clients.
+    /// Checks that the client may use an authentication flow. Clients without a list may use the
+    /// flows that do not send the password. Names without `ALLOW_` are the legacy ones.
     pub(crate) fn check_flow(&self, flow: &str) -> Result<(), Error> {
         let has = |name: &str| lists(self.settings(), "ExplicitAuthFlows", name);
         let flows: Vec<String> = part(self.settings(), "ExplicitAuthFlows");
@@ -196,8 +196,8 @@ impl App {
         }
     }
 
-    /// Checks the proof that the sender knows the client's secret. It is made for one of some names
-    /// of the user.
+    /// Checks the hash that proves the sender knows the client's secret. It may be computed over
+    /// any of the given user names.
     pub(crate) fn check_hash(&self, hash: Option<&str>, names: &[&str]) -> Result<(), Error> {
         let (id, Some(secret)) = (self.id(), &self.0.secret) else {
             return Ok(());
@@ -227,8 +227,7 @@ impl App {
     }
 }
 
-/// Returns a random text of some characters. The remainder prefers no character by more than one in
-/// 2^50.
+/// Returns a random string of the given characters. The modulo bias is at most one in 2^50.
 pub(crate) fn random(cx: &Context, characters: &str, length: usize) -> String {
     let characters = characters.as_bytes();
     let count = u64::try_from(characters.len().max(1)).unwrap_or(u64::MAX);
@@ -241,10 +240,10 @@ pub(crate) fn random(cx: &Context, characters: &str, length: usize) -> String {
     (0..length).map(one).collect()
 }
 
-/// Small letters and digits.
+/// Lowercase letters and digits.
 pub(crate) const SMALL: &str = "abcdefghijklmnopqrstuvwxyz0123456789";
 
-/// Returns the text of a member.
+/// Returns a string member.
 pub(crate) fn text<'a>(members: &'a Object, name: &str) -> &'a str {
     members
         .get(name)

@@ -1,11 +1,12 @@
 //! Amazon Cognito user pools: users with their passwords, and tokens for applications.
 //!
-//! - `home` is a pool in the context of its owner, and a client of it. `documents` has the stored
+//! - `home` binds a pool to its owner's context, and has the app client. `documents` has the stored
 //!   types.
-//! - `signin`, `respond`, `proof`, `refresh` and `custom` are the flows of authentication. `tokens`
-//!   makes the tokens at their end. `srp`, `passwords` and `apps` check the proofs.
-//! - `triggers` asks the functions of a pool. `messages` sends codes, in `envelope` for functions.
-//! - `front` has the addresses for requests without a signature. `pages` and `oauth` are there too.
+//! - `signin`, `respond`, `proof`, `refresh` and `custom` are the authentication flows. `tokens`
+//!   issues the tokens when they complete. `srp`, `passwords` and `apps` verify the credentials.
+//! - `triggers` invokes a pool's Lambda triggers. `messages` sends codes, which `envelope` encrypts
+//!   for functions.
+//! - `front` has the endpoints for unsigned requests, including `pages` and `oauth`.
 //! - The other files have the handlers, by topic.
 
 mod account;
@@ -116,7 +117,7 @@ fn pools(service: Service) -> Service {
         .on(servers::update_user_pool_domain)
 }
 
-/// Adds the operations on users, and those of users themselves.
+/// Adds the operations on users, and the self-service operations.
 fn users(service: Service) -> Service {
     service
         .on(account::change_password)

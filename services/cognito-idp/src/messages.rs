@@ -17,8 +17,8 @@ use crate::users::Claiming;
 
 const HOUR_MS: u64 = 3_600_000;
 const CODE_LEN: usize = 6;
-/// Codes for the same purpose that a user gets until the last one ends or is used. Anybody can ask
-/// for codes. The limit is Hearth's own.
+/// The maximum number of codes for one purpose that a user is sent until the last one expires or is
+/// used. Anybody can request codes. The limit is Hearth's own.
 const SENT_MAX: u32 = 20;
 
 /// A message to a user.
@@ -33,7 +33,7 @@ pub(crate) struct Notice<'a> {
     pub(crate) metadata: &'a BTreeMap<String, String>,
 }
 
-/// Returns an address as answers show it: `a***@e***`.
+/// Masks an address for responses: `a***@e***`.
 fn masked(attribute: &str, address: &str) -> String {
     let first = |text: &str| text.chars().take(1).collect::<String>();
     if attribute == "email" {
@@ -44,7 +44,7 @@ fn masked(attribute: &str, address: &str) -> String {
     format!("+*******{}", shown.unwrap_or_default())
 }
 
-/// Returns the details about a message, as answers have them.
+/// Returns the delivery details of a message, in the response format.
 pub(crate) fn details(attribute: &str, address: &str) -> CodeDeliveryDetailsType {
     let medium = if attribute == "email" { "EMAIL" } else { "SMS" };
     CodeDeliveryDetailsType {
@@ -54,14 +54,14 @@ pub(crate) fn details(attribute: &str, address: &str) -> CodeDeliveryDetailsType
     }
 }
 
-/// Returns the refusal of a wrong code.
+/// Returns the error for a wrong code.
 pub(crate) fn wrong_code() -> Error {
     let text = "Invalid verification code provided, please try again.";
     Error::new(codes::CODE_MISMATCH, text)
 }
 
 impl Home {
-    /// Makes a code for a user, and sends it.
+    /// Generates a code for a user, and sends it.
     pub(crate) async fn send_code(
         &self,
         notice: Notice<'_>,
@@ -135,7 +135,7 @@ impl Home {
         }
     }
 
-    /// Returns the text for the log. The function of the pool may write it. Passwords are left out.
+    /// Returns the text for the log. The pool's trigger may supply it. Passwords are left out.
     async fn text(
         &self,
         notice: &Notice<'_>,
@@ -171,7 +171,7 @@ impl Home {
         Ok(text.replace("{####}", if is_password { "(not logged)" } else { secret }))
     }
 
-    /// Writes a message to the pool's log group, which is made if it is missing.
+    /// Writes a message to the pool's log group, which is created if it is missing.
     async fn log(&self, notice: &Notice<'_>, text: &str) -> Result<(), Error> {
         let address = notice.user.attribute(notice.attribute);
         let line = json!({ "to": address, "reason": notice.source, "message": text });
@@ -208,8 +208,8 @@ impl Home {
         }
     }
 
-    /// Takes a code that was sent to a user, and makes the change that it allows. `change` gets the
-    /// whole purpose of the code.
+    /// Consumes a code that was sent to a user, and applies the change that it authorizes. `change`
+    /// receives the code's full purpose.
     pub(crate) async fn with_code(
         &self,
         user: &str,
@@ -234,14 +234,14 @@ impl Home {
     }
 }
 
-/// Whether the purpose of a code is of a kind. Codes for a value that waits have it in their
+/// Whether a code's purpose is of the given kind. Codes for a pending value include it in their
 /// purpose: `email=a@example.com`.
 fn is_for(purpose: &str, kind: &str) -> bool {
     let rest = purpose.strip_prefix(kind);
     rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('='))
 }
 
-/// Takes a code, which is valid once. Returns its purpose, or `None` for a wrong code.
+/// Consumes a single-use code. Returns its purpose, or `None` for a wrong code.
 fn take(
     secrets: &mut Secrets,
     kind: &str,

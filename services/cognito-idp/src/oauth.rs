@@ -35,10 +35,10 @@ pub(crate) struct Granted {
 }
 
 impl Granted {
-    /// The beginning of the names under which codes are noted.
+    /// The prefix of the names under which codes are recorded.
     pub(crate) const KIND: &'static str = "page ";
 
-    /// Returns the name under which the code is noted.
+    /// Returns the name under which the code is recorded.
     pub(crate) fn purpose(&self) -> String {
         format!("{}{}", Self::KIND, self.refresh.session)
     }
@@ -54,18 +54,18 @@ pub(crate) fn scopes(app: &App, wanted: &str) -> Option<Vec<String>> {
     wanted.iter().all(|one| own.contains(one)).then_some(wanted)
 }
 
-/// Returns the text of a code.
+/// Encodes an authorization code.
 pub(crate) fn code(home: &Home, granted: &Granted) -> Result<String, Error> {
     Ok(URL_SAFE_NO_PAD.encode(sealing::seal(home, CODE, granted)?))
 }
 
-/// Returns the refusal of a request: `{"error":"invalid_grant"}`.
+/// Returns an OAuth error response: `{"error":"invalid_grant"}`.
 fn refused(error: &str) -> Response<Bytes> {
     json_answer(StatusCode::BAD_REQUEST, &json!({ "error": error }))
 }
 
-/// Returns the refusal for an error. Applications end a session after a refusal, so a fault of the
-/// cluster has another answer.
+/// Converts an error to a response. Applications terminate the session after a rejection, so a
+/// cluster failure gets a different response.
 fn refused_after(error: &Error, code: &str) -> Response<Bytes> {
     if error.status().is_server_error() {
         let body = json!({ "error": "server_error" });
@@ -98,7 +98,7 @@ async fn client(home: &Home, parts: &Parts, given: &Parameters) -> Result<Attemp
     })
 }
 
-/// Returns the answer with tokens.
+/// Returns the token response.
 fn shown(result: AuthenticationResultType) -> Response<Bytes> {
     let mut body = json!({
         "access_token": result.access_token, "expires_in": result.expires_in,
@@ -132,7 +132,7 @@ pub(crate) async fn token(home: &Home, parts: &Parts, given: &Parameters) -> Res
     };
     match result {
         Ok(result) => shown(result),
-        // These errors of this module are those of OAuth.
+        // These error codes, raised in this module, are OAuth's.
         Err(error) if ["unauthorized_client", "invalid_scope"].contains(&error.message()) => {
             refused(error.message())
         }
@@ -140,7 +140,7 @@ pub(crate) async fn token(home: &Home, parts: &Parts, given: &Parameters) -> Res
     }
 }
 
-/// Returns the token of an application that acts for itself.
+/// Returns the token of an application that acts on its own behalf.
 async fn machine(attempt: &Attempt, wanted: &str) -> Result<AuthenticationResultType, Error> {
     let (home, app) = (&attempt.home, &attempt.app);
     let is_allowed = lists(app.settings(), "AllowedOAuthFlows", "client_credentials");
@@ -187,7 +187,7 @@ async fn by_code(attempt: &Attempt, given: &Parameters) -> Result<Authentication
     exchange(attempt, &granted, true).await
 }
 
-/// Makes the tokens of a user who signed in at a page.
+/// Issues the tokens of a user who signed in on a hosted page.
 pub(crate) async fn exchange(
     attempt: &Attempt,
     granted: &Granted,
@@ -221,7 +221,7 @@ pub(crate) async fn revoke(home: &Home, parts: &Parts, given: &Parameters) -> Re
     }
 }
 
-/// Returns the attributes of the user whose access token a request has.
+/// Returns the attributes of the user whose access token is in the request.
 pub(crate) async fn user_info(home: &Home, parts: &Parts) -> Response<Bytes> {
     let token = parts.headers.get(AUTHORIZATION);
     let token = token.and_then(|value| value.to_str().ok()?.strip_prefix("Bearer "));

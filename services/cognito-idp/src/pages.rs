@@ -1,5 +1,5 @@
-//! The pages of a pool at its domain: a plain form to sign in, which leads back to the application
-//! with a code (OAuth 2.0). Source:
+//! The hosted pages on a pool's domain: a plain sign-in form, which redirects back to the
+//! application with a code (OAuth 2.0). Source:
 //! <https://docs.aws.amazon.com/cognito/latest/developerguide/authorization-endpoint.html>
 
 use bytes::Bytes;
@@ -23,13 +23,13 @@ use crate::signin::{Attempt, Parameters};
 use crate::tokens::Refresh;
 use crate::users::Claiming;
 
-/// The beginning of the paths of pages at any host, for gateways without DNS records.
+/// The path prefix that serves the pages on any host, for gateways without DNS records.
 const PREFIX: &str = "/_aws/cognito-idp/";
-/// Codes of a user that wait for their application, and the time for which each does.
+/// The maximum number of unredeemed codes per user, and how long each is valid.
 const CODES_MAX: usize = 20;
 const CODE_MS: u64 = 300_000;
 
-/// The place of a request: a pool's domain, and the path there.
+/// The target of a request: a pool's domain, and the path within it.
 pub(crate) struct Place {
     pub(crate) account: AccountId,
     pub(crate) pool: String,
@@ -63,7 +63,8 @@ pub(crate) fn place(mirror: &Mirror, parts: &Parts) -> Option<Place> {
         .rsplit_once(':')
         .map_or(host.as_str(), |(host, _)| host);
     let host = host.trim_end_matches('.');
-    // A name without a dot is a label, and never a host. So no account gets those of the cluster.
+    // A name without a dot is a label, never a host. So no account can claim the cluster's host
+    // names.
     let (label, rest) = host.split_once('.')?;
     let by_prefix = || {
         let region = rest.strip_prefix("auth.")?;
@@ -72,11 +73,11 @@ pub(crate) fn place(mirror: &Mirror, parts: &Parts) -> Option<Place> {
         let rest = region.strip_prefix(own)?;
         (rest.is_empty() || rest.starts_with('.')).then_some(place)
     };
-    // The prefix comes first, so that no custom domain takes the sign-ins of another pool.
+    // The prefix comes first, so that no custom domain hijacks the sign-ins of another pool.
     by_prefix().or_else(|| found(host, path, String::new()))
 }
 
-/// Writes a text into a page.
+/// Escapes text for HTML.
 fn escaped(text: &str) -> String {
     let text = text.replace('&', "&amp;").replace('<', "&lt;");
     text.replace('>', "&gt;")
@@ -88,7 +89,7 @@ fn form(bytes: &[u8]) -> Parameters {
     parse(bytes).into_owned().collect()
 }
 
-/// Returns an address with more parameters after its query.
+/// Appends parameters to a URL's query.
 fn with(address: &str, separator: char, more: &[(&str, &str)]) -> String {
     let mut query = Serializer::new(String::new());
     query.extend_pairs(more.iter().filter(|(_, value)| !value.is_empty()));
@@ -151,7 +152,7 @@ fn first(message: &str) -> Response<Bytes> {
     page("Sign in", message, &fields)
 }
 
-/// A request of an application to sign a user in.
+/// An application's request to sign a user in.
 pub(crate) struct Wish {
     redirect_uri: String,
     is_implicit: bool,
@@ -160,7 +161,7 @@ pub(crate) struct Wish {
 }
 
 impl Wish {
-    /// Checks the query of an application. Only a known address gets an answer by redirection.
+    /// Validates an application's query. Only a registered URL gets a redirect response.
     fn read(app: &App, query: Parameters) -> Result<Self, Error> {
         let get = |name: &str| query.get(name).map_or("", String::as_str);
         let redirect_uri = get("redirect_uri").to_owned();
@@ -190,7 +191,7 @@ impl Wish {
     }
 }
 
-/// Answers a request at a domain.
+/// Handles a request to a pool's domain.
 pub(crate) async fn serve(cx: &Context, parts: &Parts, body: &Bytes) -> Response<Bytes> {
     let missing = || json_answer(StatusCode::NOT_FOUND, &json!({ "error": "not_found" }));
     let Some(place) = place(cx.platform.mirror(), parts) else {
@@ -218,7 +219,7 @@ pub(crate) async fn serve(cx: &Context, parts: &Parts, body: &Bytes) -> Response
     }
 }
 
-/// Leads back to the application. Browsers have no session here, so nothing else is to be done.
+/// Redirects back to the application. Browsers have no session here, so nothing else is to be done.
 async fn logout(home: &Home, place: &Place, query: &str) -> Response<Bytes> {
     let given = form(query.as_bytes());
     let get = |name: &str| given.get(name).map_or("", String::as_str);
@@ -275,7 +276,7 @@ async fn login(
     }
 }
 
-/// Asks for the next proof, or leads back to the application.
+/// Prompts for the next credential, or redirects back to the application.
 async fn next(
     attempt: &Attempt,
     wish: &Wish,
@@ -334,7 +335,7 @@ async fn next(
     Ok(redirect(&with(&wish.redirect_uri, '?', &more)))
 }
 
-/// Notes that a code was given to an application, since each is valid once.
+/// Records that a code was issued to an application, since codes are single-use.
 async fn note(home: &Home, granted: &Granted) -> Result<(), Error> {
     let now_ms = home.now_ms();
     let name = granted.purpose();

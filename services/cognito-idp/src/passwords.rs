@@ -1,4 +1,4 @@
-//! Passwords: the policy of a pool, the slow hash, and the wait after wrong ones.
+//! Passwords: the pool's policy, the slow hash, and the lockout after wrong passwords.
 
 use std::sync::Arc;
 
@@ -19,10 +19,10 @@ const LOG_N: u8 = 14;
 const BLOCK: u32 = 8;
 const HASH_LEN: usize = 32;
 const SALT_LEN: usize = 16;
-/// Passwords that a gateway hashes at the same time. Others wait.
+/// The number of passwords that a gateway hashes concurrently. Others wait.
 const AT_A_TIME: usize = 8;
 
-/// Wrong passwords after which the user has to wait: "After five failed sign-in attempts ... locks
+/// The number of wrong passwords before a lockout: "After five failed sign-in attempts ... locks
 /// out your user for one second. The lockout duration then doubles after each additional one failed
 /// attempt, up to a maximum of approximately 15 minutes."
 const FREE_FAILURES: u32 = 5;
@@ -31,7 +31,7 @@ const WAIT_MAX_MS: u64 = 900_000;
 /// The characters that count as symbols.
 const SYMBOLS: &str = "^$*.[]{}()?\"!@#%&/\\,><':;|_~`=+- ";
 
-/// The places of the passwords that a gateway hashes at the same time.
+/// The permits that limit concurrent password hashing on a gateway.
 #[derive(Debug)]
 pub(crate) struct Places(Arc<Semaphore>);
 
@@ -41,13 +41,13 @@ impl Default for Places {
     }
 }
 
-/// Does slow work on a thread that may block.
+/// Runs slow work on a blocking thread.
 pub(crate) async fn slowly<T: Send + 'static>(
     cx: &Context,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, Error> {
     let place = Arc::clone(&cx.part::<Places>().0).acquire_owned().await;
-    // The work has the place until it ends, even if its client leaves before.
+    // The work holds the permit until it completes, even if its client disconnects first.
     let done = blocking::run(move || {
         let done = work();
         drop(place);
@@ -70,7 +70,7 @@ pub(crate) fn policy(home: &Home) -> PasswordPolicyType {
     policies.password_policy.unwrap_or_default()
 }
 
-/// Checks a password by the policy of the pool.
+/// Validates a password against the pool's policy.
 pub(crate) fn check(policy: &PasswordPolicyType, password: &str) -> Result<(), Error> {
     let least = usize::try_from(policy.minimum_length.unwrap_or(8)).unwrap_or_default();
     let lacks = |required: Option<bool>, is_one: fn(char) -> bool| {
@@ -93,7 +93,7 @@ pub(crate) fn check(policy: &PasswordPolicyType, password: &str) -> Result<(), E
     Err(Error::new(codes::INVALID_PASSWORD, text))
 }
 
-/// Makes a password that each policy allows, if it asks for no more than 20 characters.
+/// Generates a password that satisfies any policy that requires at most 20 characters.
 pub(crate) fn temporary(home: &Home) -> String {
     let least = usize::try_from(policy(home).minimum_length.unwrap_or(8)).unwrap_or_default();
     let rest = random(&home.cx, SMALL, least.max(20) - 4);
@@ -108,7 +108,7 @@ pub(crate) fn temporary(home: &Home) -> String {
 pub(crate) async fn sealed(home: &Home, username: &str, password: &str) -> Result<Password, Error> {
     let mut salt = [0; SALT_LEN];
     home.cx.platform.fill_random(&mut salt);
-    // Clients read the salt as a number. This one has the same bytes as number and as text.
+    // Clients read the salt as a number. This one has the same bytes as a number and as text.
     salt[0] = (salt[0] & 0x3f) | 0x40;
     let identity = srp_identity(home, username);
     let password = password.to_owned();
@@ -133,7 +133,7 @@ pub(crate) fn srp_identity(home: &Home, username: &str) -> String {
     format!("{pool}{username}")
 }
 
-/// Whether a password is the user's. The work is the same without a stored password.
+/// Whether a password is the user's. It does the same work when no password is stored.
 pub(crate) async fn is_right(
     cx: &Context,
     stored: Option<&Password>,
@@ -147,7 +147,7 @@ pub(crate) async fn is_right(
     Ok(verify_slices_are_equal(&hashed, expected).is_ok())
 }
 
-/// Whether the user has to wait after wrong passwords.
+/// Whether the user is locked out after wrong passwords.
 pub(crate) fn must_wait(failures: Failures, now_ms: u64) -> bool {
     let more = failures.count.saturating_sub(FREE_FAILURES);
     let wait_ms = 1_000_u64.saturating_mul(1 << more.min(20));
@@ -155,7 +155,7 @@ pub(crate) fn must_wait(failures: Failures, now_ms: u64) -> bool {
     failures.count >= FREE_FAILURES && now_ms < failures.last_ms.saturating_add(wait_ms)
 }
 
-/// Refuses a password from a user who has to wait.
+/// Rejects a password from a user who is locked out.
 pub(crate) fn check_attempts(failures: Failures, now_ms: u64) -> Result<(), Error> {
     match must_wait(failures, now_ms) {
         true => Err(unauthorized("Password attempts exceeded")),
@@ -163,13 +163,13 @@ pub(crate) fn check_attempts(failures: Failures, now_ms: u64) -> Result<(), Erro
     }
 }
 
-/// Returns the refusal of codes after too many of them.
+/// Returns the error for too many codes.
 pub(crate) fn too_many() -> Error {
     let text = "Attempt limit exceeded, please try after some time.";
     Error::new(codes::LIMIT_EXCEEDED, text)
 }
 
-/// Refuses a code from a user who has to wait.
+/// Rejects a code from a user who is locked out.
 pub(crate) fn check_wait(failures: Failures, now_ms: u64) -> Result<(), Error> {
     match must_wait(failures, now_ms) {
         true => Err(too_many()),
@@ -187,9 +187,10 @@ impl Failures {
     }
 }
 
-/// Notes a wrong proof of a user. Refuses also a right one if the user has to wait by now, so that
-/// guesses at the same time do not avoid the wait. A right proof ends no wait, because guesses at
-/// the next proof may follow. [`forget`] does that at the end of the sign-in.
+/// Records a user's wrong credential. Also rejects a correct one if the user is locked out by now,
+/// so that concurrent guesses cannot bypass the lockout. A correct credential does not reset the
+/// count, because guesses at the next factor may follow. [`forget`] does that when the sign-in
+/// completes.
 pub(crate) async fn note(home: &Home, user: &Found<User>, is_right: bool) -> Result<(), Error> {
     let now_ms = home.now_ms();
     if is_right {
@@ -205,7 +206,7 @@ pub(crate) async fn note(home: &Home, user: &Found<User>, is_right: bool) -> Res
     noted.await.map(drop)
 }
 
-/// Forgets the wrong proofs of a user who has signed in.
+/// Clears the failed attempts of a user who has signed in.
 pub(crate) async fn forget(home: &Home, user: &Found<User>) -> Result<(), Error> {
     if user.value.failures.count == 0 {
         return Ok(());
@@ -217,7 +218,7 @@ pub(crate) async fn forget(home: &Home, user: &Found<User>) -> Result<(), Error>
     forgotten.await.map(drop)
 }
 
-/// Gives a user another password.
+/// Sets a user's password.
 pub(crate) fn set(secrets: &mut Secrets, password: Password, until_ms: Option<u64>) {
     secrets.password = Some(password);
     secrets.password_until_ms = until_ms;

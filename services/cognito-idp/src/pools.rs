@@ -27,12 +27,13 @@ use crate::model::{
 
 /// <https://docs.aws.amazon.com/cognito/latest/developerguide/limits.html>
 const POOLS_MAX: u32 = 1_000;
-/// Documents that one transaction deletes.
+/// The number of documents that one transaction deletes.
 const DELETED: usize = 50;
-/// Such transactions of one request. They delete twice as many users as a pool can have.
+/// The maximum number of such transactions per request. Together they delete twice as many users as
+/// a pool can have.
 const ROUNDS_MAX: usize = 2_000;
 const LETTERS: &str = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789";
-/// The settings that no request changes.
+/// The immutable settings.
 const LASTING: [&str; 4] = [
     "AliasAttributes",
     "SchemaAttributes",
@@ -101,7 +102,7 @@ fn settings(mut given: Object, before: Option<&Object>) -> Result<Object, Error>
     if policies["PasswordPolicy"].is_null() {
         policies["PasswordPolicy"] = defaults()["Policies"]["PasswordPolicy"].clone();
     }
-    // A policy that a request has is complete: what it does not ask for is not required.
+    // A policy in a request is complete: anything it omits is not required.
     let lacks = json!({
         "MinimumLength": 8, "RequireUppercase": false, "RequireLowercase": false,
         "RequireNumbers": false, "RequireSymbols": false, "TemporaryPasswordValidityDays": 7,
@@ -115,7 +116,7 @@ fn settings(mut given: Object, before: Option<&Object>) -> Result<Object, Error>
     Ok(given)
 }
 
-/// Returns a pool as answers have it.
+/// Returns a pool in the response format.
 fn shown(cx: &Context, found: &Found<Pool>) -> Value {
     let pool = &found.value;
     let mut shown = Value::Object(pool.settings.clone());
@@ -139,7 +140,7 @@ fn arn(cx: &Context, id: &str) -> String {
     cx.arn("cognito-idp", &format!("userpool/{id}"))
 }
 
-/// Returns an answer with its members.
+/// Builds a response from its members.
 pub(crate) fn answer(members: &Value) -> Answer {
     Answer {
         json: members.to_string().into(),
@@ -147,7 +148,7 @@ pub(crate) fn answer(members: &Value) -> Answer {
     }
 }
 
-/// Makes the keys of a pool. RSA takes a moment, so a thread that may block does it.
+/// Generates a pool's keys. RSA is slow, so this runs on a blocking thread.
 async fn keys(cx: &Context) -> Result<(Keys, Vec<u8>), Error> {
     let made = blocking::run(|| {
         let pair = KeyPair::generate(KeySize::Rsa2048).ok()?;
@@ -276,14 +277,14 @@ async fn empty<T: Stored>(home: &Home) -> Result<(), Error> {
     Err(busy())
 }
 
-/// Returns the refusal of a deletion while other requests add something.
+/// Returns the error for a deletion that races with requests that add to the pool.
 fn busy() -> Error {
     let text = "Other requests add something to the user pool. Try again.";
     Error::new(codes::CONCURRENT_MODIFICATION, text)
 }
 
-/// Deletes a pool with all that belongs to it. The pool itself is last, so that a request which
-/// ended early can be sent again.
+/// Deletes a pool with all that belongs to it. The pool itself is last, so that a request that was
+/// interrupted can be retried.
 pub(crate) async fn delete_user_pool(
     cx: &Context,
     input: DeleteUserPoolRequest,

@@ -1,5 +1,5 @@
-//! Sign-in by a proof that the client knows the password, which is not sent (SRP). `srp` has the
-//! arithmetic.
+//! Sign-in in which the client proves that it knows the password without sending it (SRP). `srp`
+//! has the arithmetic.
 
 use aws_lc_rs::hmac;
 use base64::Engine as _;
@@ -27,7 +27,7 @@ fn uuid(bytes: &[u8]) -> String {
 }
 
 impl Attempt {
-    /// Begins the proof that the client knows the password (SRP). `is_custom`: functions choose the
+    /// Starts the proof that the client knows the password (SRP). `is_custom`: functions choose the
     /// steps after it.
     pub(crate) async fn by_srp(
         &self,

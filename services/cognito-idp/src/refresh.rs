@@ -17,7 +17,7 @@ impl Attempt {
         Ok((refresh, user))
     }
 
-    /// Returns the user of a session that has not ended.
+    /// Returns the user of a session that is not revoked.
     pub(crate) async fn user_in(&self, refresh: &Refresh) -> Result<User, Error> {
         let refused = || unauthorized("Invalid Refresh Token");
         if refresh.client != self.app.id() {
@@ -38,7 +38,7 @@ impl Attempt {
         Ok(user)
     }
 
-    /// Makes new tokens for a session.
+    /// Issues new tokens for a session.
     pub(crate) async fn renew(
         &self,
         refresh: Refresh,
@@ -58,7 +58,7 @@ impl Attempt {
         grant.issue(false).await
     }
 
-    /// Makes new tokens for the flow `REFRESH_TOKEN_AUTH`.
+    /// Issues new tokens for the flow `REFRESH_TOKEN_AUTH`.
     pub(crate) async fn by_refresh(
         &self,
         given: &Parameters,

@@ -10,7 +10,7 @@ use crate::users::Claiming;
 use crate::{apps, attributes, custom, passwords};
 
 impl Attempt {
-    /// Returns the user of a session. A later user with the same name has no session.
+    /// Returns the user of a session. The session is not valid for a later user with the same name.
     pub(crate) async fn user_of(&self, session: &Session) -> Result<Found<User>, Error> {
         let found = self.home.cx.get::<User>(&session.user).await?;
         let user = found.filter(|user| user.value.attribute("sub") == session.sub);
@@ -21,7 +21,7 @@ impl Attempt {
         }
     }
 
-    /// Takes the new password of a user with a temporary one.
+    /// Accepts the new password of a user with a temporary one.
     async fn new_password(
         &self,
         user: &Found<User>,
@@ -54,7 +54,7 @@ impl Attempt {
         self.second(&changed, source).await
     }
 
-    /// Checks the response to a challenge, and goes on.
+    /// Checks the response to a challenge, and continues.
     pub(crate) async fn respond(
         &self,
         challenge: &str,
@@ -95,7 +95,8 @@ pub(crate) fn respond<'a>(
     members: Members,
 ) -> Running<'a> {
     Box::pin(async move {
-        // Only the administrator's operation has this member. It has all others that are used here.
+        // Only the admin operation has this member. Its input also has all the other members used
+        // here.
         let pool = members
             .named
             .get("UserPoolId")

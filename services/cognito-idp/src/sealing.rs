@@ -1,5 +1,5 @@
-//! Texts that clients keep for a pool, such as sessions and refresh tokens. The pool's key encrypts
-//! them (AES-256-GCM), so that the store does not grow with each sign-in.
+//! Data that clients hold for a pool, such as sessions and refresh tokens. It is encrypted with the
+//! pool's key (AES-256-GCM), so that the store does not grow with each sign-in.
 
 use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use hearth_kit::Error;
@@ -15,7 +15,7 @@ fn key(home: &Home) -> Result<LessSafeKey, Error> {
     Ok(LessSafeKey::new(key))
 }
 
-/// Encrypts a value. Only [`open`] with the same purpose reads it.
+/// Encrypts a value. Only [`open`] with the same purpose can decrypt it.
 pub(crate) fn seal<T: Serialize>(home: &Home, purpose: &str, value: &T) -> Result<Vec<u8>, Error> {
     let failed = || broken("A text for the client cannot be encrypted.");
     let mut text = serde_json::to_vec(value).map_err(|_| failed())?;

@@ -1,4 +1,4 @@
-//! Resource servers, which are names for scopes, and the domains with a pool's pages.
+//! Resource servers, which are names for scopes, and the domains that host a pool's pages.
 
 use std::collections::BTreeMap;
 
@@ -162,8 +162,8 @@ pub(crate) fn check(operation: &'static Operation, members: &Members) -> Result<
     MODEL.check(operation, &plain)
 }
 
-/// Gives a pool a domain. A name without a dot is the first label of the domain, and one with a dot
-/// is a domain of the account's own.
+/// Adds a domain to a pool. A name without a dot is a domain prefix (the first label), and one with
+/// a dot is a custom domain.
 pub(crate) async fn create_user_pool_domain(
     cx: &Context,
     input: CreateUserPoolDomainRequest,
@@ -171,7 +171,7 @@ pub(crate) async fn create_user_pool_domain(
     let mut home = Home::of(cx, &input.user_pool_id).await?;
     let domain = input.domain;
     let is_custom = domain.contains('.');
-    // APIs have domains of their own, and would get the passwords of the users.
+    // APIs have custom domains too, and would receive the users' passwords.
     let kinds = [Domain::KIND, "apigateway/domain", "apigatewayv2/domain"];
     let is_taken = |kind: &&str| cx.platform.mirror().owner(kind, &domain).is_some();
     // An exact name takes precedence over a wildcard, so it would take the wildcard's requests.
@@ -211,8 +211,7 @@ pub(crate) async fn create_user_pool_domain(
     match cx.commit(plan).await? {
         true => Ok(CreateUserPoolDomainResponse {
             managed_login_version: input.managed_login_version,
-            // A DNS record of the account's own domain leads there on AWS. Here it leads to the
-            // gateways.
+            // On AWS, the custom domain's DNS record points there. Here it points to the gateways.
             cloud_front_domain: is_custom.then_some(domain),
             ..CreateUserPoolDomainResponse::default()
         }),
@@ -253,7 +252,7 @@ pub(crate) async fn update_user_pool_domain(
     let domain = input.domain;
     let missing = || invalid("No such domain or user pool exists.");
     let change = |found: &mut Found<Domain>| {
-        // Policies were asked about this pool.
+        // Policies were evaluated for this pool.
         if found.value.pool != input.user_pool_id {
             return Err(missing());
         }

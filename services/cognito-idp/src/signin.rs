@@ -1,4 +1,4 @@
-//! Signing in: the flows of `InitiateAuth`, and the tokens at their end. Source:
+//! Signing in: the flows of `InitiateAuth`, and the tokens that they issue. Source:
 //! <https://docs.aws.amazon.com/cognito/latest/developerguide/amazon-cognito-user-pools-authentication-flow-methods.html>
 
 use std::collections::BTreeMap;
@@ -21,17 +21,17 @@ use crate::{attributes, custom, passwords, sealing};
 pub(crate) type Parameters = BTreeMap<String, String>;
 
 pub(crate) const SESSION: &str = "session";
-/// The longest session that clients can send back.
+/// The maximum length of a session that clients can send back.
 const SESSION_MAX: usize = 4_096;
 
-/// Returns a parameter that must be there.
+/// Returns a required parameter.
 pub(crate) fn needed<'a>(parameters: &'a Parameters, name: &str) -> Result<&'a str, Error> {
     let value = parameters.get(name).filter(|value| !value.is_empty());
     let value = value.ok_or_else(|| invalid(format!("Missing required parameter {name}")))?;
     Ok(value)
 }
 
-/// Returns the refusal of a wrong password.
+/// Returns the error for a wrong password.
 pub(crate) fn wrong() -> Error {
     unauthorized("Incorrect username or password.")
 }
@@ -44,24 +44,25 @@ pub(crate) struct Session {
     pub(crate) client: String,
     /// The name of the user's document. It is empty if there is no such user.
     pub(crate) user: String,
-    /// The `sub` of the user. A later user with the same name has another one.
+    /// The `sub` of the user. A later user with the same name has a different one.
     pub(crate) sub: String,
     pub(crate) until_ms: u64,
-    /// Values of the challenge's own.
+    /// Challenge-specific state.
     pub(crate) state: Value,
 }
 
-/// An attempt to sign in at a client.
+/// An attempt to sign in through an app client.
 #[derive(Debug)]
 pub(crate) struct Attempt {
     pub(crate) home: Home,
     pub(crate) app: App,
     pub(crate) metadata: Parameters,
-    /// Whether the user signs in at a page of the pool. Then the tokens are made later, for a code.
+    /// Whether the user signs in on a hosted page. The tokens are then issued later, in exchange
+    /// for a code.
     pub(crate) is_at_page: bool,
 }
 
-/// Returns the answer with a challenge.
+/// Returns a challenge response.
 pub(crate) fn challenge(
     name: &str,
     session: Option<String>,
@@ -101,7 +102,7 @@ impl Attempt {
         })
     }
 
-    /// Returns the text of a session for the next request.
+    /// Encodes a session for the next request.
     pub(crate) fn session(
         &self,
         challenge: &str,
@@ -140,7 +141,7 @@ impl Attempt {
         Ok(challenge(name, Some(session), parameters))
     }
 
-    /// Returns the user who signs in. The functions of the pool may know a missing one.
+    /// Returns the user who signs in. The pool's trigger may migrate a missing one.
     pub(crate) async fn user(
         &self,
         login: &str,
@@ -155,7 +156,7 @@ impl Attempt {
         self.migrate(login, password).await
     }
 
-    /// Takes a user over from another directory, which a function asks. Source:
+    /// Migrates a user from another directory, which a function queries. Source:
     /// <https://docs.aws.amazon.com/cognito/latest/developerguide/user-pool-lambda-migrate-user.html>
     async fn migrate(&self, login: &str, password: &str) -> Result<Option<Found<User>>, Error> {
         let response = self.home.ask(Event {
@@ -202,7 +203,7 @@ impl Attempt {
         self.home.cx.get::<User>(&name).await
     }
 
-    /// Returns the refusal of a user that does not exist.
+    /// Returns the error for a user that does not exist.
     fn missing(&self) -> Error {
         match self.app.hides_missing_users() {
             true => wrong(),
@@ -210,7 +211,7 @@ impl Attempt {
         }
     }
 
-    /// Asks the function of the pool whether the user may sign in.
+    /// Asks the pool's trigger whether the user may sign in.
     pub(crate) async fn before(&self, user: &User) -> Result<(), Error> {
         let event = Event {
             trigger: "PreAuthentication",
@@ -226,7 +227,7 @@ impl Attempt {
         self.home.ask(event).await.map(drop)
     }
 
-    /// Checks a password, and goes on with the user.
+    /// Checks a password, and continues the sign-in.
     pub(crate) async fn by_password(
         &self,
         parameters: &Parameters,
@@ -234,7 +235,7 @@ impl Attempt {
         let login = needed(parameters, "USERNAME")?;
         let password = needed(parameters, "PASSWORD")?;
         let Some(user) = self.user(login, Some(password)).await? else {
-            // The answer takes as long as that for a wrong password.
+            // The response takes as long as for a wrong password.
             passwords::is_right(&self.home.cx, None, password).await?;
             return Err(self.missing());
         };
@@ -246,12 +247,12 @@ impl Attempt {
         self.known(&user, is_right).await
     }
 
-    /// Refuses a user with too many wrong passwords.
+    /// Rejects a user with too many wrong passwords.
     pub(crate) fn check_failures(&self, user: &Found<User>) -> Result<(), Error> {
         passwords::check_attempts(user.value.failures, self.home.now_ms())
     }
 
-    /// Goes on with a user whose password or answer was checked.
+    /// Continues the sign-in of a user whose password or challenge answer was checked.
     pub(crate) async fn known(
         &self,
         user: &Found<User>,
@@ -278,7 +279,7 @@ impl Attempt {
         self.second(user, "TokenGeneration_Authentication").await
     }
 
-    /// Refuses users in some states.
+    /// Rejects users whose state does not allow signing in.
     pub(crate) fn check_state(&self, user: &Found<User>) -> Result<(), Error> {
         if user.value.is_disabled {
             return Err(unauthorized("User is disabled."));
@@ -302,7 +303,7 @@ impl Attempt {
         }
     }
 
-    /// Asks for a code of the authenticator app, if the user or the pool wants that.
+    /// Asks for a code of the authenticator app, if the user or the pool requires it.
     pub(crate) async fn second(
         &self,
         user: &Found<User>,
@@ -323,7 +324,7 @@ impl Attempt {
         self.finish(user, source).await
     }
 
-    /// Returns the tokens of a user who has proved the identity.
+    /// Returns the tokens of an authenticated user.
     pub(crate) async fn finish(
         &self,
         user: &Found<User>,
@@ -358,7 +359,8 @@ impl Attempt {
         })
     }
 
-    /// Begins a flow whose steps the functions of the pool choose. It may begin with the password.
+    /// Starts a custom flow, whose steps the pool's functions choose. It may start with the
+    /// password.
     async fn by_functions(&self, given: &Parameters) -> Result<InitiateAuthResponse, Error> {
         if given
             .get("CHALLENGE_NAME")
@@ -402,7 +404,8 @@ pub(crate) fn initiate<'a>(
     members: Members,
 ) -> Running<'a> {
     Box::pin(async move {
-        // Only the administrator's operation has this member. It has all others that are used here.
+        // Only the admin operation has this member. Its input also has all the other members used
+        // here.
         let pool = members
             .named
             .get("UserPoolId")
@@ -422,7 +425,7 @@ pub(crate) fn initiate<'a>(
     })
 }
 
-/// Returns the session that a client sent back, if it is one for the challenge.
+/// Returns the session that a client sent back, if it belongs to the challenge.
 pub(crate) fn session_of(
     attempt: &Attempt,
     challenge: &str,
@@ -440,7 +443,7 @@ pub(crate) fn session_of(
     }
 }
 
-/// Returns the pool of a session, and the session as the pool made it.
+/// Returns the pool of a session, and the session as the pool issued it.
 pub(crate) fn parts_of(session: &str) -> (&str, Vec<u8>) {
     let (pool, sealed) = session.split_once('.').unwrap_or_default();
     (pool, URL_SAFE_NO_PAD.decode(sealed).unwrap_or_default())

@@ -24,14 +24,14 @@ use crate::{documents, passwords};
 const SIGN_UP: &str = "sign-up";
 const PASSWORD: &str = "password";
 
-/// The answer of the function that is asked before a registration.
+/// The response of the pre sign-up trigger.
 #[derive(Debug, Default)]
 struct Wished {
     is_confirmed: bool,
     verified: Vec<&'static str>,
 }
 
-/// Asks the function of the pool whether a user may register.
+/// Asks the pool's trigger whether a user may register.
 pub(crate) async fn before(
     home: &Home,
     (source, client): (&str, &str),
@@ -69,7 +69,7 @@ impl Wished {
     }
 }
 
-/// Checks the form of a username.
+/// Checks the format of a username.
 pub(crate) fn check_login(home: &Home, login: &str) -> Result<(), Error> {
     let names: Vec<String> = documents::part(home.settings(), "UsernameAttributes");
     let is_email = login.contains('@');
@@ -190,7 +190,7 @@ pub(crate) async fn confirm_sign_up(
     Ok(ConfirmSignUpResponse::default())
 }
 
-/// Returns the refusal of a code for a user that does not exist.
+/// Returns the error for a code submitted for a user that does not exist.
 fn missing(app: &App) -> Error {
     match app.hides_missing_users() {
         true => wrong_code(),
@@ -198,8 +198,8 @@ fn missing(app: &App) -> Error {
     }
 }
 
-/// Returns the answer about a message that a user cannot get. "When a user isn't found, is
-/// deactivated, or doesn't have a verified delivery mechanism", the details are invented if the
+/// Returns the response for a message that a user cannot receive. "When a user isn't found, is
+/// deactivated, or doesn't have a verified delivery mechanism", the details are simulated if the
 /// client hides missing users. Source:
 /// <https://docs.aws.amazon.com/cognito/latest/developerguide/cognito-user-pool-managing-errors.html>
 fn invented(
@@ -267,7 +267,7 @@ pub(crate) async fn send_reset(
         documents::part(home.settings(), "AccountRecoverySetting");
     let mut ways = setting.recovery_mechanisms.unwrap_or_default();
     ways.sort_by_key(|way| way.priority);
-    // The way `admin_only` sends nothing.
+    // The recovery mechanism `admin_only` sends nothing.
     let mut addresses = ways
         .iter()
         .filter_map(|way| way.name.strip_prefix("verified_"));
@@ -322,7 +322,7 @@ pub(crate) async fn confirm_forgot_password(
     let password = input.password;
     passwords::check(&passwords::policy(&home), &password)?;
     let found = home.find(&login).await?;
-    // The answer about a missing user takes as long as that for a wrong code.
+    // The response for a missing user takes as long as for a wrong code.
     let username = found.as_ref().map_or(&login, |user| &user.value.username);
     let sealed = passwords::sealed(&home, username, &password).await?;
     let user = found.ok_or_else(|| missing(&app))?;

@@ -58,8 +58,8 @@ fn power(base: &BoxedMontyForm, exponent: &[u8]) -> BoxedMontyForm {
     base.pow(&BoxedUint::from_be_slice_truncated(exponent, 256))
 }
 
-/// Returns the bytes of a number without leading zeros, except for one before a first bit that is
-/// set. All hashes of the protocol are made of numbers in this form.
+/// Returns the bytes of a number without leading zeros, except for one if the top bit is set. All
+/// hashes in the protocol take numbers in this form.
 pub(crate) fn positive(bytes: &[u8]) -> Vec<u8> {
     let start = bytes.iter().position(|byte| *byte != 0);
     let bytes = bytes
@@ -82,15 +82,15 @@ pub(crate) fn verifier(identity: &str, password: &str, salt: &[u8]) -> Vec<u8> {
     bytes(&power(&number(&[GENERATOR]), &exponent))
 }
 
-/// Returns the server's public number for a secret one of 32 bytes.
+/// Returns the server's public value for a 32-byte secret.
 pub(crate) fn public(verifier: &[u8], secret: &[u8]) -> Vec<u8> {
     let factor = hash(&[&positive(&GROUP.prime), &[GENERATOR]]);
     let blinded = number(&factor).mul(&number(verifier));
     bytes(&blinded.add(&power(&number(&[GENERATOR]), secret)))
 }
 
-/// Returns the key that both sides know if the client knows the password. `None`: the client's
-/// number is one with which the key would not depend on the password.
+/// Returns the key that both sides share if the client knows the password. `None`: the client's
+/// value would make the key independent of the password.
 pub(crate) fn key(
     client: &[u8],
     (server, secret): (&[u8], &[u8]),
@@ -121,7 +121,7 @@ pub(crate) fn key(
 mod tests {
     use super::*;
 
-    /// The client's side, as `amazon-cognito-identity-js` has it: `(B - k * g^x)^(a + u * x)`.
+    /// The client's side, as `amazon-cognito-identity-js` computes it: `(B - k * g^x)^(a + u * x)`.
     #[test]
     fn both_sides_have_the_same_key() {
         let (salt, secret, own) = ([0x47; 16], [9; 32], [5; 16]);

@@ -1,4 +1,4 @@
-//! The handlers on the platform in memory, called by JSON as clients call them.
+//! Tests of the handlers on the in-memory platform, called with JSON as clients call them.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -20,7 +20,7 @@ const PASSWORD: &str = "Passw0rd!";
 /// The lines that were written to log groups.
 type Lines = Arc<Mutex<Vec<String>>>;
 
-/// Returns a service that notes the lines of `PutLogEvents`.
+/// Returns a fake service that records the lines of `PutLogEvents`.
 fn logs(lines: &Lines) -> Service {
     let any = json!({ "shape": "Any" });
     let model = json!({
@@ -85,8 +85,8 @@ impl World {
         world
     }
 
-    /// Returns the answer, or the code and message of the error. The pool and the client are added
-    /// to inputs that can have them.
+    /// Returns the response, or the code and message of the error. The pool and the client are
+    /// added to inputs that can have them.
     fn call(&self, operation: &str, mut input: Value) -> Result<Value, String> {
         let known = self.service.model.operation(operation).unwrap();
         for (name, value) in [("UserPoolId", &self.pool), ("ClientId", &self.client)] {
@@ -131,7 +131,7 @@ impl World {
         signed_in["AuthenticationResult"]["AccessToken"].clone()
     }
 
-    /// Makes a user with a lasting password.
+    /// Creates a user with a permanent password.
     fn user(&self, username: &str) {
         let email = json!({ "Name": "email", "Value": format!("{username}@example.com") });
         let verified = json!({ "Name": "email_verified", "Value": "true" });
@@ -142,7 +142,7 @@ impl World {
         self.ok("AdminSetUserPassword", input);
     }
 
-    /// Answers a request at the addresses of the pool.
+    /// Sends a request to the pool's HTTP endpoints.
     fn serve(&self, method: &str, uri: &str, body: &str) -> Response<Bytes> {
         let request = Request::builder().method(method).uri(uri);
         let request = request.header("host", "shop.auth.us-east-1.localhost:9000");
@@ -262,7 +262,7 @@ fn a_temporary_password_must_be_replaced() {
         "ChallengeResponses": { "USERNAME": "anna", "NEW_PASSWORD": "N3w-Password" } });
     let done = world.ok("RespondToAuthChallenge", respond.clone());
     assert!(done["AuthenticationResult"]["AccessToken"].is_string());
-    // The session does not change the password once more.
+    // The session cannot change the password a second time.
     let refused = world.refused("RespondToAuthChallenge", respond);
     assert!(refused.starts_with("NotAuthorizedException"), "{refused}");
     assert!(world.sign_in("anna", PASSWORD).is_err());
@@ -410,7 +410,7 @@ fn the_keys_of_a_pool_check_its_tokens_without_the_network() {
     world.ok("DeleteUserPool", json!({}));
 }
 
-/// An attacker with the password could guess the codes of the app, if each sign-in began anew.
+/// An attacker with the password could guess the codes of the app, if each sign-in reset the count.
 #[test]
 fn a_right_password_gives_no_new_guesses_at_the_second_factor() {
     let world = World::new(json!({ "MfaConfiguration": "OPTIONAL" }), json!({}));

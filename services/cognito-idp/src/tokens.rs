@@ -21,9 +21,10 @@ use crate::{groups, sealing, triggers};
 /// The scope of access tokens that the pool's own operations accept.
 pub(crate) const OWN_SCOPE: &str = "aws.cognito.signin.user.admin";
 const REFRESH: &str = "refresh token";
-/// Single sessions of a user that are noted as ended. The limit is Hearth's own.
+/// The maximum number of individually revoked sessions recorded per user. The limit is Hearth's
+/// own.
 const ENDED_MAX: usize = 100;
-/// The place of the modulus in a public key of 2,048 bits, in DER (PKCS #1).
+/// The position of the modulus in a public key of 2,048 bits, in DER (PKCS #1).
 const MODULUS: std::ops::Range<usize> = 9..265;
 
 /// Returns the issuer of a pool's tokens. The id of a pool begins with the region.
@@ -42,7 +43,7 @@ pub(crate) fn jwks(pool: &Pool) -> Value {
     json!({ "keys": [key] })
 }
 
-/// Signs claims on a thread that may block, since RSA takes milliseconds.
+/// Signs claims on a blocking thread, since RSA takes milliseconds.
 pub(crate) async fn sign(home: &Home, claims: Object) -> Result<String, Error> {
     let header = json!({ "kid": home.pool.value.key_id, "alg": "RS256" }).to_string();
     let payload = Value::Object(claims).to_string();
@@ -73,14 +74,14 @@ fn claims(pool: &Pool, token: &str) -> Option<Object> {
     unchecked(token)
 }
 
-/// Returns the claims of a token that is not checked yet.
+/// Returns the claims of a token without verifying it.
 fn unchecked(token: &str) -> Option<Object> {
     let payload = URL_SAFE_NO_PAD.decode(token.split('.').nth(1)?).ok()?;
     hearth_core::json::from_slice(&payload).ok()
 }
 
-/// Returns the id of a new session: a UUID of version 7, which begins with the time. The clock of
-/// the gateway that ended the older sessions may be ahead.
+/// Returns a new session id: a version 7 UUID, which starts with the time. The clock of the gateway
+/// that revoked the older sessions may be ahead.
 pub(crate) fn session_id(cx: &Context, ended: &Ended) -> String {
     let time_ms = cx.platform.unix_ms().max(ended.until_ms + 1);
     let time = format!("{time_ms:012x}");
@@ -88,19 +89,20 @@ pub(crate) fn session_id(cx: &Context, ended: &Ended) -> String {
     format!("{}-{}-7{}", &time[..8], &time[8..12], &random[15..])
 }
 
-/// Returns the time at which a session began.
+/// Returns the time at which a session started.
 fn began_ms(session: &str) -> u64 {
     let digits: String = session.chars().filter(|one| *one != '-').take(12).collect();
     u64::from_str_radix(&digits, 16).unwrap_or_default()
 }
 
 impl Ended {
-    /// Whether a session has ended.
+    /// Whether a session is revoked.
     pub(crate) fn has(&self, session: &str) -> bool {
         began_ms(session) <= self.until_ms || self.sessions.contains(session)
     }
 
-    /// Ends one session. If too many are noted, all up to the oldest one of them end.
+    /// Revokes one session. If too many are recorded, all sessions up to the oldest recorded one
+    /// are revoked.
     pub(crate) fn end(&mut self, session: &str) {
         self.sessions.insert(session.to_owned());
         while self.sessions.len() > ENDED_MAX
@@ -118,7 +120,7 @@ pub(crate) struct Refresh {
     pub(crate) client: String,
     /// The name of the user's document.
     pub(crate) user: String,
-    /// The `sub` of the user. A later user with the same name has another one.
+    /// The `sub` of the user. A later user with the same name has a different one.
     pub(crate) sub: String,
     pub(crate) signed_in_s: u64,
     pub(crate) until_s: u64,
@@ -133,7 +135,7 @@ impl Refresh {
     }
 }
 
-/// A session for which tokens are made.
+/// A session for which tokens are issued.
 #[derive(Clone, Debug)]
 pub(crate) struct Grant<'a> {
     pub(crate) home: &'a Home,
@@ -149,7 +151,7 @@ pub(crate) struct Grant<'a> {
     pub(crate) nonce: Option<String>,
 }
 
-/// Returns the names of the user's groups, the strongest one first, and the ARNs of their roles.
+/// Returns the names of the user's groups, highest precedence first, and the ARNs of their roles.
 async fn named_groups(home: &Home, user: &User) -> Result<(Vec<String>, Vec<String>), Error> {
     let (mut names, mut roles) = (Vec::new(), Vec::new());
     for group in groups::of_user(home, user).await? {
@@ -236,7 +238,7 @@ impl Grant<'_> {
         Ok(Claims { id, access, scopes })
     }
 
-    /// Makes the tokens. A session that begins gets a refresh token, too.
+    /// Issues the tokens. A new session also gets a refresh token.
     pub(crate) async fn issue(
         &self,
         with_refresh: bool,
@@ -290,7 +292,7 @@ pub(crate) struct Bearer {
 }
 
 impl Bearer {
-    /// Finds the user of an access token, which needs a scope.
+    /// Finds the user of an access token, which must have the given scope.
     pub(crate) async fn of(cx: &Context, token: &str, scope: &str) -> Result<Self, Error> {
         let refused = || unauthorized("Invalid Access Token");
         let claimed = unchecked(token).ok_or_else(refused)?;
@@ -331,7 +333,7 @@ impl Bearer {
         })
     }
 
-    /// Finds the user of an operation of the pool itself.
+    /// Finds the user who calls one of the pool's own operations.
     pub(crate) async fn own(cx: &Context, token: &str) -> Result<Self, Error> {
         Self::of(cx, token, OWN_SCOPE).await
     }
@@ -361,7 +363,7 @@ mod tests {
         }
         assert!(ended.has(&id(1_000)) && !ended.has(&id(999)) && ended.until_ms == 0);
         ended.end(&id(5_000));
-        // The oldest one gave way, so all before it have ended.
+        // The oldest one was evicted, so all before it are revoked.
         assert!(ended.has(&id(999)) && ended.has(&id(1_000)) && ended.has(&id(5_000)));
         assert!(!ended.has(&id(4_999)));
         assert_eq!(ended.sessions.len(), ENDED_MAX);

@@ -1,4 +1,4 @@
-//! Lambda triggers: the functions that a pool asks. Sources:
+//! Lambda triggers: the functions that a pool invokes. Sources:
 //! <https://docs.aws.amazon.com/cognito/latest/developerguide/cognito-user-pools-working-with-lambda-triggers.html>
 //! and the pages below it.
 
@@ -15,11 +15,11 @@ use crate::tokens::{Claims, Grant};
 
 const SERVICE: &str = "cognito-idp.amazonaws.com";
 
-/// One question to a function. It may have a password, so it has no `Debug` form.
+/// One trigger invocation. It may contain a password, so it has no `Debug` form.
 pub(crate) struct Event<'a> {
     /// The member of `LambdaConfig`: `PreSignUp`.
     pub(crate) trigger: &'a str,
-    /// The reason for the question: `PreSignUp_SignUp`.
+    /// The reason for the invocation: `PreSignUp_SignUp`.
     pub(crate) source: &'a str,
     pub(crate) client: &'a str,
     pub(crate) username: &'a str,
@@ -28,7 +28,7 @@ pub(crate) struct Event<'a> {
     pub(crate) response: Value,
 }
 
-/// Returns the attributes of a user as events have them. The state of the user is one of them.
+/// Returns a user's attributes in the event format. They include the user's state.
 pub(crate) fn attributes(user: &User) -> Value {
     let mut attributes = json!(user.attributes);
     attributes["cognito:user_status"] = user.status.name().into();
@@ -53,7 +53,8 @@ impl Home {
         self.function(trigger).is_some()
     }
 
-    /// Asks the function of a trigger. Returns the response, or `None` if the pool has no function.
+    /// Invokes the function of a trigger. Returns the response, or `None` if the pool has no
+    /// function.
     pub(crate) async fn ask(&self, event: Event<'_>) -> Result<Option<Value>, Error> {
         let Some((function_arn, version)) = self.function(event.trigger) else {
             return Ok(None);
@@ -104,7 +105,7 @@ impl Home {
     }
 }
 
-/// Returns the refusal of a function's answer.
+/// Returns the error for an invalid function response.
 pub(crate) fn unreadable() -> Error {
     Error::new(
         codes::INVALID_LAMBDA_RESPONSE,
@@ -112,7 +113,7 @@ pub(crate) fn unreadable() -> Error {
     )
 }
 
-/// Changes some claims as a function wants it. The pool's own claims stay as they are.
+/// Applies a function's changes to claims. The pool's own claims are unchanged.
 fn apply(claims: &mut Object, changes: &Value) {
     const FIXED: [&str; 16] = [
         "acr",
@@ -153,7 +154,7 @@ fn list(value: &Value) -> Vec<String> {
 }
 
 /// Changes the groups in the claims. "The groupOverrideDetails object is replaced with the one you
-/// provide": what it lacks is removed.
+/// provide": anything it omits is removed.
 fn apply_groups(claims: &mut Claims, changes: &Value) {
     if !changes.is_object() {
         return;
@@ -180,7 +181,7 @@ fn apply_groups(claims: &mut Claims, changes: &Value) {
     );
 }
 
-/// Has the function of the pool change the claims of new tokens. Source:
+/// Has the pool's trigger change the claims of new tokens. Source:
 /// <https://docs.aws.amazon.com/cognito/latest/developerguide/user-pool-lambda-pre-token-generation.html>
 pub(crate) async fn change_claims(grant: &Grant<'_>, claims: &mut Claims) -> Result<(), Error> {
     let home = grant.home;
@@ -231,7 +232,7 @@ pub(crate) async fn change_claims(grant: &Grant<'_>, claims: &mut Claims) -> Res
     Ok(())
 }
 
-/// Tells a function about a user, who has just signed in or is confirmed: `PostAuthentication`.
+/// Notifies a function about a user who has just signed in or is confirmed: `PostAuthentication`.
 pub(crate) async fn tell(
     home: &Home,
     (trigger, source): (&str, &str),

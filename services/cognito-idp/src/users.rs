@@ -9,14 +9,14 @@ use crate::documents::{Alias, Ended, Failures, Secrets, Status, User, lists, par
 use crate::home::{Home, invalid};
 use crate::model::{UserType, UsernameConfigurationType, codes};
 
-/// Users of a pool. The limit is Hearth's own.
+/// The maximum number of users per pool. The limit is Hearth's own.
 const USERS_MAX: u32 = 50_000;
-/// Bytes of a user's attributes. The limit is Hearth's own.
+/// The maximum size of a user's attributes, in bytes. The limit is Hearth's own.
 const ATTRIBUTES_MAX: usize = 16 << 10;
 /// The attributes by which users can sign in.
 const LOGINS: [&str; 3] = ["email", "phone_number", "preferred_username"];
 
-/// Returns the refusal of a user that does not exist.
+/// Returns the error for a user that does not exist.
 pub(crate) fn no_user() -> Error {
     Error::new(codes::USER_NOT_FOUND, "User does not exist.")
 }
@@ -29,7 +29,7 @@ fn addresses(user: &User) -> [String; 2] {
     ["email", "phone_number"].map(|name| user.attribute(name).to_owned())
 }
 
-/// Refuses attributes that take too much room. Anybody may register at many pools.
+/// Rejects attributes that are too large. Many pools let anybody register.
 fn check_size(user: &User) -> Result<(), Error> {
     let attributes = user.attributes.iter();
     let bytes: usize = attributes
@@ -41,17 +41,17 @@ fn check_size(user: &User) -> Result<(), Error> {
     }
 }
 
-/// A change that may take an alias from another user.
+/// Whether a change may take an alias from another user.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Claiming {
-    /// An alias of another user is refused.
+    /// An alias of another user is rejected.
     Free,
     /// An alias of another user moves to this one.
     Forced,
 }
 
 impl Claiming {
-    /// Returns the meaning of `ForceAliasCreation`.
+    /// Converts `ForceAliasCreation`.
     pub(crate) fn of(is_forced: Option<bool>) -> Self {
         match is_forced {
             Some(true) => Self::Forced,
@@ -61,7 +61,7 @@ impl Claiming {
 }
 
 impl Home {
-    /// Returns a name as the pool compares it.
+    /// Normalizes a name for comparison in this pool.
     fn folded(&self, name: &str) -> String {
         let names: UsernameConfigurationType = part(self.settings(), "UsernameConfiguration");
         match names.case_sensitive {
@@ -100,8 +100,8 @@ impl Home {
     }
 
     /// Returns the names of the alias documents that a user has. "Users can sign in with an alias
-    /// once the attribute is verified". Attributes that are used in the place of usernames are
-    /// valid at once.
+    /// once the attribute is verified". Attributes that are used instead of usernames are valid
+    /// immediately.
     fn aliases(&self, user: &User) -> BTreeSet<String> {
         let is_login = |name: &&str| {
             let is_verified = *name == "preferred_username" || user.is_verified(name);
@@ -192,8 +192,8 @@ impl Home {
         Err(too_many_writers())
     }
 
-    /// Changes a user, with the aliases that follow from the attributes. `change` runs again if
-    /// another writer was faster.
+    /// Changes a user, with the aliases that follow from the attributes. `change` runs again after
+    /// a write conflict.
     pub(crate) async fn change<R>(
         &self,
         name: &str,
@@ -207,7 +207,7 @@ impl Home {
             let mut secrets = Secrets::of(&found)?;
             let known = addresses(&found.value);
             let result = change(&mut found.value, &mut secrets)?;
-            // A code proves the address that got it, and no later one.
+            // A code verifies only the address that received it, not a later one.
             if addresses(&found.value) != known {
                 secrets.codes.clear();
             }
@@ -245,8 +245,8 @@ impl Home {
         Err(too_many_writers())
     }
 
-    /// Makes a user that is not stored yet. In a pool with e-mail addresses or telephone numbers as
-    /// usernames, the username is the user's id.
+    /// Builds a user that is not stored yet. In a pool with e-mail addresses or telephone numbers
+    /// as usernames, the username is the user's id.
     pub(crate) fn new_user(
         &self,
         login: &str,
@@ -281,7 +281,7 @@ impl Home {
     }
 }
 
-/// Returns a user as lists have it.
+/// Returns a user in the list format.
 pub(crate) fn shown(user: &User) -> UserType {
     UserType {
         username: Some(user.username.clone()),

@@ -9,7 +9,7 @@ use serde_json::{Map, Value, json};
 const SERVICE: &str = "ec2";
 const DIRECTIONS: [&str; 2] = ["Ingress", "Egress"];
 
-/// Makes the type of single rules in one direction.
+/// Defines the resource type for standalone rules in one direction.
 macro_rules! rule {
     ($name:literal, $direction:literal) => {
         Type {
@@ -70,7 +70,7 @@ fn input(group: &str, rule: &Value) -> Value {
     }] })
 }
 
-/// Adds a rule. A rule that exists is no failure: an earlier attempt may have added it.
+/// Adds a rule. An existing rule is not an error: an earlier attempt may have added it.
 async fn authorize(
     job: &Job<'_>,
     (group, direction): (&str, &str),
@@ -92,7 +92,7 @@ async fn revoke(
     job.remove(SERVICE, &operation, input(group, rule)).await
 }
 
-/// Returns the rules that the template gives a group. Without rules of egress, all of it is allowed.
+/// Returns the rules that the template gives a group. Without egress rules, all egress is allowed.
 fn inline_rules(job: &Job<'_>, direction: &str) -> Vec<Value> {
     match job.property(&format!("SecurityGroup{direction}")) {
         Some(Value::Array(rules)) if !rules.is_empty() => rules.clone(),
@@ -102,8 +102,8 @@ fn inline_rules(job: &Job<'_>, direction: &str) -> Vec<Value> {
     }
 }
 
-/// Brings the rules of a group from those in its handle to those of the template. A failure takes
-/// the earlier steps back, so that the handle stays true.
+/// Updates a group's rules from those in its handle to those in the template. A failure rolls back
+/// the earlier steps, so that the handle stays accurate.
 async fn set_rules(job: &Job<'_>, mut group: Physical) -> Result<Physical, Failure> {
     let mut steps = Vec::new();
     for direction in DIRECTIONS {
@@ -179,7 +179,7 @@ async fn update_group(job: &Job<'_>) -> Result<Physical, Failure> {
     set_rules(job, job.before.cloned().unwrap_or_default()).await
 }
 
-/// Returns the id of the group of a single rule.
+/// Returns the id of the group of a standalone rule.
 async fn group_of(job: &Job<'_>) -> Result<String, Failure> {
     if let Some(id) = job.text("GroupId") {
         return Ok(id);
@@ -200,7 +200,7 @@ async fn create_rule(job: &Job<'_>, direction: &str) -> Result<Physical, Failure
             let text = format!("The specified rule already exists in the security group {group}.");
             return Err(Failure::new("InvalidPermission.Duplicate", text, 400));
         }
-        // The answer about an existing rule does not have its id.
+        // The response for an existing rule does not include its id.
         revoke(job, (&group, direction), &rule).await?;
         added = authorize(job, (&group, direction), &rule).await?;
     }

@@ -1,7 +1,7 @@
-//! Security groups: their making, their list and their end.
+//! Security groups: create, list and delete.
 //!
-//! A change of groups also writes their VPC again. So a change fails, and is tried again, if
-//! another group has taken a name or has named a group in the meantime.
+//! A change to groups also rewrites their VPC. So a change fails and is retried if another group
+//! has taken a name or referenced a group in the meantime.
 
 use hearth_core::vpc::{Cidr, DEFAULT_VPC, Peer, Rule, SecurityGroup, Vpc};
 use hearth_kit::{Context, Error, Found, New, Plan, too_many_writers};
@@ -14,11 +14,11 @@ use crate::model::{
 use crate::select::{List, selection};
 use crate::{arn, permissions, store, tags};
 
-/// The most groups of an account. This is AWS's default quota.
+/// The maximum number of groups per account. This is AWS's default quota.
 const GROUPS_MAX: u32 = 2_500;
-/// The longest name and the longest description.
+/// The maximum length of a name or description.
 const TEXT_MAX: usize = 255;
-/// The characters of names and descriptions beside letters and digits.
+/// The characters allowed in names and descriptions besides letters and digits.
 const MARKS: &str = ". _-:/()#,@[]+=&;{}!$*";
 
 const GROUPS: List = List {

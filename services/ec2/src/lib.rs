@@ -1,7 +1,7 @@
 //! The part of Amazon EC2 that functions in a VPC need. The documents are `hearth_core::vpc`'s.
 //!
-//! This file is the table of operations. `networks` shows the operator's networks, `groups` has the
-//! security groups, `rules` their rules, and `select` the filters and pages of all lists.
+//! This file is the table of operations. `networks` describes the operator's networks, `groups` has
+//! the security groups, `rules` their rules, and `select` the filters and pages of all lists.
 
 mod cloudformation;
 mod errors;
@@ -65,7 +65,7 @@ pub fn service() -> Service {
         )
 }
 
-/// Checks the constraints, and ends a dry run. The caller's permissions are checked before.
+/// Checks the constraints, and terminates a dry run. The caller's permissions are already checked.
 fn validate(operation: &'static Operation, members: &Members) -> Result<(), Error> {
     MODEL.check(operation, members)?;
     if members.named.get("DryRun") == Some(&Value::Bool(true)) {

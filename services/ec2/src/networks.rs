@@ -1,4 +1,4 @@
-//! The operator's networks as EC2 shows them: VPCs, subnets, routes, zones and interfaces.
+//! The operator's networks as EC2 describes them: VPCs, subnets, routes, zones and interfaces.
 
 use hearth_core::vpc::{self, Cidr, DEFAULT_VPC, Interface, SecurityGroup, ZONES};
 use hearth_kit::{Context, Error, Found};
@@ -213,10 +213,10 @@ pub(crate) async fn subnets(
     })
 }
 
-/// Shows a table for each subnet, and a main table for each VPC.
+/// Describes a table for each subnet, and a main table for each VPC.
 ///
-/// A default route is shown as that of a NAT gateway. CDK takes such a subnet for a private one
-/// with a way out, and puts functions there.
+/// A default route is described as a NAT gateway route. CDK treats such a subnet as private with
+/// egress, and puts functions there.
 pub(crate) async fn route_tables(
     cx: &Context,
     input: DescribeRouteTablesRequest,
@@ -277,7 +277,7 @@ pub(crate) async fn route_tables(
     })
 }
 
-/// Answers that there is no VPN gateway. CDK asks when it looks up a VPC.
+/// Responds that there is no VPN gateway. CDK queries this when it looks up a VPC.
 pub(crate) async fn vpn_gateways(
     _: &Context,
     input: DescribeVpnGatewaysRequest,
@@ -347,9 +347,9 @@ pub(crate) async fn interfaces(
         let (availability_zone, availability_zone_id) = zone(cx, subnet.value.zone);
         Some(NetworkInterface {
             network_interface_id: Some(interface.id.clone()),
-            // Tools find the interfaces of functions by the beginning of this text.
+            // Tools find the interfaces of functions by the prefix of this text.
             description: Some(format!("AWS Lambda VPC ENI-worker-{}", interface.worker)),
-            // Terraform waits for the end of an interface with this owner. It deletes other ones.
+            // Terraform waits for an interface with this owner to disappear. It deletes other ones.
             attachment: Some(NetworkInterfaceAttachment {
                 attachment_id: Some(interface.id.replacen("eni", "ela-attach", 1)),
                 instance_owner_id: Some("amazon-aws".to_owned()),

@@ -1,5 +1,5 @@
-//! The form of rules in requests and answers. One permission has a protocol and ports, and a rule
-//! for each of its peers. This module does no IO.
+//! The format of rules in requests and responses. One permission has a protocol and ports, and a
+//! rule for each of its peers. This module does no IO.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use crate::errors::{self, invalid};
 use crate::groups::{Groups, check_text};
 use crate::model::{IpPermission, IpRange, Ipv6Range, UserIdGroupPair};
 
-/// Reads a protocol and its ports. For ICMP the ports are the type and the code.
+/// Parses a protocol and its ports. For ICMP the ports are the type and the code.
 fn traffic(protocol: &str, from: Option<i32>, to: Option<i32>) -> Result<Traffic, Error> {
     let ports = || {
         let both = "Invalid value for portRange. Must specify both from and to ports with TCP/UDP.";
@@ -44,7 +44,7 @@ fn traffic(protocol: &str, from: Option<i32>, to: Option<i32>) -> Result<Traffic
     }
 }
 
-/// Returns the protocol and the ports as answers have them.
+/// Returns the protocol and the ports in the response format.
 pub(crate) fn parts(traffic: Traffic) -> (String, Option<(i32, i32)>) {
     let of_icmp = |value: Option<u8>| value.map_or(-1, i32::from);
     match traffic {
@@ -104,7 +104,7 @@ pub(crate) fn rules(
     peers.into_iter().map(rule).collect()
 }
 
-/// Returns the permission that older clients send as single members.
+/// Returns the permission that older clients send as top-level members.
 pub(crate) fn single(
     (ip_protocol, from_port, to_port): (Option<String>, Option<i32>, Option<i32>),
     cidr_ip: Option<String>,
@@ -128,7 +128,7 @@ pub(crate) fn single(
     })
 }
 
-/// Returns the permissions of some rules.
+/// Converts rules to permissions.
 pub(crate) fn shown<'a>(rules: impl Iterator<Item = &'a Rule>, owner: &str) -> Vec<IpPermission> {
     let mut permissions = BTreeMap::new();
     for rule in rules {

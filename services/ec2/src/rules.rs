@@ -20,7 +20,7 @@ use crate::model::{
 use crate::select::{List, selection};
 use crate::{arn, errors, permissions, store, tags};
 
-/// The most rules of a group in each direction. This is AWS's default quota.
+/// The maximum number of rules per group in each direction. This is AWS's default quota.
 const RULES_MAX: usize = 60;
 
 const RULES: List = List {
@@ -32,7 +32,7 @@ const RULES: List = List {
     ],
 };
 
-/// Returns the permissions of a request, with the one that older clients send as single members.
+/// Returns the permissions of a request, with the one that older clients send as top-level members.
 macro_rules! permissions_of {
     ($input:ident) => {{
         let traffic = ($input.ip_protocol, $input.from_port, $input.to_port);
@@ -43,8 +43,8 @@ macro_rules! permissions_of {
     }};
 }
 
-/// Changes the rules of a group. `change` gets the group, and runs again if another writer was
-/// faster. It returns the rules that the answer shows.
+/// Changes the rules of a group. `change` gets the group, and runs again after a write conflict. It
+/// returns the rules for the response.
 pub(crate) async fn change(
     cx: &Context,
     named: Named<'_>,
@@ -73,7 +73,7 @@ pub(crate) async fn change(
     Err(too_many_writers())
 }
 
-/// Checks that a group has not too many rules, and no rule twice.
+/// Checks that a group does not have too many rules or duplicates.
 fn check(rules: &[Rule]) -> Result<(), Error> {
     let egress = rules.iter().filter(|rule| rule.is_egress).count();
     if egress.max(rules.len() - egress) > RULES_MAX {

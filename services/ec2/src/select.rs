@@ -7,7 +7,7 @@ use serde_json::Value;
 use crate::errors::{Noun, invalid};
 use crate::model::Filter;
 
-/// A kind of list.
+/// Describes how one kind of resource is listed and filtered.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct List {
     pub(crate) noun: Noun,
@@ -27,7 +27,7 @@ pub(crate) struct Selection {
     pub(crate) limit: Option<i32>,
 }
 
-/// Makes the [`Selection`] of a request that has pages.
+/// Builds the [`Selection`] of a paginated request.
 macro_rules! selection {
     ($input:ident.$ids:ident) => {
         $crate::select::Selection {
@@ -44,14 +44,14 @@ impl List {
     /// Returns a page of the selected resources in the order of their ids, and the next token.
     ///
     /// # Errors
-    /// An id does not exist, a filter is unknown, or the token is none.
+    /// An id does not exist, a filter is unknown, or the token is invalid.
     pub(crate) fn select<T: Serialize>(
         &self,
         all: impl IntoIterator<Item = T>,
         selection: Selection,
     ) -> Result<(Option<Vec<T>>, Option<String>), Error> {
         let filters = selection.filters.unwrap_or_default();
-        // An empty list refuses unknown filters too.
+        // An empty list rejects unknown filters too.
         for filter in &filters {
             self.passes(&Value::Null, filter)?;
         }
@@ -79,7 +79,7 @@ impl List {
         Ok((Some(items), next))
     }
 
-    /// Whether a resource has any value of a filter.
+    /// Whether a resource matches any value of a filter.
     fn passes(&self, shown: &Value, filter: &Filter) -> Result<bool, Error> {
         let name = filter.name.as_deref().unwrap_or_default();
         let own = if let Some(key) = name.strip_prefix("tag:") {

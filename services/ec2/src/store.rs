@@ -1,12 +1,12 @@
-//! The reading of an account's networks.
+//! Reads an account's networks.
 
 use hearth_core::vpc::{self, DEFAULT_VPC, Vpc};
 use hearth_kit::{Context, Error, Found, Stored};
 
-/// Makes the default VPC of the account, unless it exists.
+/// Creates the default VPC of the account, unless it exists.
 pub(crate) async fn have_default(cx: &Context) -> Result<(), Error> {
     if cx.get::<Vpc>(DEFAULT_VPC).await?.is_none() {
-        // A conflict means that another request made the VPC.
+        // A conflict means that another request created the VPC.
         let made = cx.platform.transact(vpc::default_vpc(cx.account())).await;
         made.map(drop).map_err(hearth_kit::unavailable)?;
     }

@@ -16,7 +16,7 @@ const TAGS: TagRules = TagRules::new(|error| match error {
     _ => invalid(error.to_string()),
 });
 
-/// Returns tags as answers have them. Answers have no empty list.
+/// Returns tags in the response format. Responses omit an empty list.
 pub(crate) fn shown(tags: &Tags) -> Option<Vec<Tag>> {
     let tag = |(key, value): (&String, &String)| Tag {
         key: Some(key.clone()),

@@ -1,4 +1,4 @@
-//! Security groups and lists, on the platform in memory.
+//! Tests of security groups and lists, on the in-memory platform.
 
 use hearth_core::vpc::DEFAULT_VPC;
 use hearth_kit::{Context, Memory, run};
@@ -9,7 +9,7 @@ fn context() -> Context {
     memory.context(&"123456789012".parse().unwrap())
 }
 
-/// Calls an operation. The answer is its members, or the code of its error.
+/// Calls an operation. Returns the response members, or the error code.
 fn call(cx: &Context, operation: &str, input: Value) -> Value {
     match run(cx.call("ec2", operation, input)) {
         Ok(members) => members.into(),

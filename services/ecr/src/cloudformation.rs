@@ -53,7 +53,7 @@ async fn create(job: &Job<'_>) -> Result<Physical, Failure> {
     Ok(made)
 }
 
-/// Returns the settings that a repository has from its start and that may change.
+/// Returns the settings that are set when a repository is created and may change later.
 fn settings(job: &Job<'_>) -> Map<String, Value> {
     let mut settings = Map::new();
     if let Some(mutability) = job.property("ImageTagMutability") {

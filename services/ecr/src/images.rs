@@ -17,18 +17,18 @@ const TOKEN_MS: u64 = 12 * 60 * 60 * 1_000;
 /// The login for a registry that accepts all clients. The user name is the same as on AWS.
 const ANYBODY: &str = "AWS:anybody";
 
-/// The part of a gateway that knows the operator's registry.
+/// The gateway component that knows the operator's registry.
 #[derive(Debug)]
 pub struct Images {
     registry: Registry,
     /// The host of the registry, with its port.
     host: String,
-    /// The scheme of the registry's address.
+    /// The scheme of the registry's URL.
     scheme: &'static str,
 }
 
 impl Images {
-    /// Returns the part, if the options name a registry for ECR.
+    /// Creates the component, if the options name a registry for ECR.
     pub fn new(options: &RegistryOptions) -> Option<Self> {
         (!options.ecr.is_empty()).then(|| Self {
             registry: Registry::new(options.clone()),
@@ -38,7 +38,7 @@ impl Images {
     }
 }
 
-/// Returns the address of the account's repositories. The operator's registry has those of all
+/// Returns the URL of the account's repositories. The operator's registry has those of all
 /// accounts, so the account is a part of the path there.
 pub(crate) fn registry(cx: &Context) -> String {
     match cx.platform.parts().get::<Images>() {
@@ -74,8 +74,8 @@ pub(crate) async fn token(
     })
 }
 
-/// Returns the named images. The registry has no list that says when an image came, so a request
-/// names its images.
+/// Returns the named images. The registry has no list with push times, so a request must name its
+/// images.
 pub(crate) async fn describe(
     cx: &Context,
     input: DescribeImagesRequest,

@@ -1,7 +1,7 @@
 //! The repositories of Amazon ECR. The images are in the operator's registry.
 //!
 //! This file is the table of operations. `repositories` has the repositories, `policies` the
-//! documents and tags that they have, and `images` asks the registry.
+//! documents and tags that they have, and `images` queries the registry.
 
 mod cloudformation;
 mod images;

@@ -1,4 +1,4 @@
-//! The documents and the tags of repositories.
+//! Repository policy documents and tags.
 
 use hearth_aws_protocol::model::Operation;
 use hearth_core::Arn;

@@ -1,4 +1,4 @@
-//! Repositories: their document, their making and their end.
+//! Repositories: their stored document, creation and deletion.
 
 use hearth_core::store::Stored;
 use hearth_kit::{
@@ -16,9 +16,9 @@ use crate::model::{
     PutImageTagMutabilityResponse, Repository, codes,
 };
 
-/// The most repositories of an account. This is AWS's default quota.
+/// The maximum number of repositories per account. This is AWS's default quota.
 const REPOSITORIES_MAX: u32 = 10_000;
-/// The repositories of a page: "up to 100 results and a nextToken value".
+/// The page size: "up to 100 results and a nextToken value".
 const PAGE: usize = 100;
 
 /// A stored repository.
@@ -37,7 +37,7 @@ impl Stored for Kept {
     const KIND: &'static str = "ecr/repository";
 }
 
-/// Returns the answer about a repository that does not exist.
+/// Returns the error for a repository that does not exist.
 pub(crate) fn not_found(cx: &Context, name: &str) -> Error {
     let account = cx.account();
     let text = format!(

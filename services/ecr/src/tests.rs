@@ -1,9 +1,9 @@
-//! The life of a repository, on the platform in memory.
+//! Tests of the repository lifecycle, on the in-memory platform.
 
 use hearth_kit::{Memory, run};
 use serde_json::{Value, json};
 
-/// Calls an operation. The answer is its members, or the code of its error.
+/// Calls an operation. Returns the response members, or the error code.
 fn call(cx: &hearth_kit::Context, operation: &str, input: Value) -> Value {
     match run(cx.call("ecr", operation, input)) {
         Ok(members) => members.into(),

@@ -1,5 +1,5 @@
-//! The authorization of EventBridge's operations. The policies of buses decide about services and
-//! about other accounts. Source:
+//! The authorization of EventBridge's operations. Bus policies authorize services and other
+//! accounts. Source:
 //! <https://docs.aws.amazon.com/eventbridge/latest/userguide/eb-use-conditions.html>
 
 use std::collections::BTreeSet;
@@ -50,7 +50,7 @@ pub(crate) fn authorize<'a>(
     })
 }
 
-/// Authorizes each event by itself, so that an allowed source does not admit others of its batch.
+/// Authorizes each event separately, so that an allowed source does not admit others in its batch.
 fn check_entries(cx: &Context, entries: &[Value]) -> Result<(), Error> {
     let mut seen = BTreeSet::new();
     for entry in entries {
@@ -60,7 +60,7 @@ fn check_entries(cx: &Context, entries: &[Value]) -> Result<(), Error> {
             continue;
         }
         let bus = BusName::of(cx, name);
-        // Services put their events on the default bus of the account that they are about.
+        // Services put their events on the default bus of the account that the events concern.
         let is_service = matches!(cx.caller.identity, Identity::Service { .. });
         if is_service && bus.account == *cx.account() && bus.name == DEFAULT {
             continue;
@@ -102,7 +102,8 @@ fn pattern_keys(pattern: Option<&str>) -> Facts {
     facts
 }
 
-/// Checks one action. The root is not asked about its own buses; another account's must allow it.
+/// Checks one action. The root user needs no check for its own buses; another account's bus must
+/// allow it.
 fn check(
     cx: &Context,
     bus: &BusName,

@@ -17,9 +17,9 @@ use crate::model::{
 use crate::names::{BusName, bus_arn};
 use crate::{after, buses, invalid_pattern, limit, log_failure, not_found, taken, validation};
 
-/// Archives of an account: "Archives: 100".
+/// The maximum number of archives per account: "Archives: 100".
 const ARCHIVES_MAX: u32 = 100;
-/// The time for which an archive without a retention keeps its events: a hundred years.
+/// How long an archive without a retention period keeps its events: a hundred years.
 const FOREVER_DAYS: i32 = 36_500;
 
 /// Returns the queue that has the events of an archive.
@@ -30,10 +30,10 @@ pub(crate) fn queue(cx: &Context, archive: &Archive) -> Target {
     }
 }
 
-/// Keeps an event in the archives of its bus.
+/// Stores an event in the archives of its bus.
 ///
 /// # Errors
-/// The message log does not take the event.
+/// The message log does not accept the event.
 pub(crate) async fn keep(
     home: &Context,
     bus: &str,
@@ -155,7 +155,7 @@ pub(crate) async fn update_archive(
 }
 
 /// Returns the number of an archive's events. The log does not count their bytes, so the size is
-/// known only of an empty archive.
+/// known only for an empty archive.
 async fn count(cx: &Context, archive: &Archive) -> Result<(Option<i64>, Option<i64>), Error> {
     let counts = cx.platform.messages().count(&queue(cx, archive)).await;
     let counts = counts.map_err(log_failure)?;
@@ -237,7 +237,7 @@ pub(crate) async fn delete_archive(
         let found = found.ok_or_else(|| missing(&name))?;
         plan.delete(&found);
         if cx.commit(plan).await? {
-            // Events that are left over end by their retention.
+            // Leftover events expire with their retention period.
             let purged = cx.platform.messages().purge(&queue(cx, &found.value)).await;
             purged.map_err(log_failure)?;
             return Ok(DeleteArchiveResponse {});

@@ -16,7 +16,7 @@ use crate::model::{
 use crate::names::{BusName, DEFAULT, Named, bus_arn, document};
 use crate::{after, limit, not_found, rules, taken, validation};
 
-/// Buses of an account: "Event buses: 100", which AWS raises on request.
+/// The maximum number of buses per account: "Event buses: 100", which AWS raises on request.
 const BUSES_MAX: u32 = 1_000;
 /// "The permission policy on the event bus cannot exceed 10 KB in size."
 const POLICY_MAX_BYTES: usize = 10_240;
@@ -29,7 +29,7 @@ pub(crate) async fn find(home: &Context, bus: &BusName) -> Result<Option<Found<B
     }
 }
 
-/// Changes a bus. The default bus gets its document by its first change.
+/// Changes a bus. The default bus gets its document on its first change.
 pub(crate) async fn change<R>(
     cx: &Context,
     bus: &BusName,
@@ -135,7 +135,7 @@ pub(crate) async fn update_event_bus(
     })
 }
 
-/// Deletes a bus. A bus that does not exist is no error.
+/// Deletes a bus. A bus that does not exist is not an error.
 pub(crate) async fn delete_event_bus(
     cx: &Context,
     input: DeleteEventBusRequest,

@@ -21,7 +21,7 @@ pub(crate) fn check(operation: &'static Operation, members: &Members) -> Result<
             shown.join(", ")
         )));
     }
-    // AWS takes the method in small letters, too.
+    // AWS also accepts the method in lowercase.
     let method = "/AuthParameters/OAuthParameters/HttpMethod";
     let mut given = Value::Null;
     if let Some(parameters) = members.named.get("AuthParameters") {
@@ -38,7 +38,7 @@ pub(crate) fn check(operation: &'static Operation, members: &Members) -> Result<
     refuse(operation, &members)
 }
 
-/// Checks the constraints in EventBridge's order: the pattern of a text comes before its length.
+/// Checks the constraints in EventBridge's order: a string's pattern is checked before its length.
 fn refuse(operation: &'static Operation, members: &Members) -> Result<(), Error> {
     const PATTERN: &str = "constraint: Member must satisfy regular expression pattern";
     let Some(shape) = operation.input else {

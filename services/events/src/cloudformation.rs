@@ -87,7 +87,7 @@ const TYPES: &[Type] = &[
     },
 ];
 
-/// Returns a property that is JSON in templates and a text in the API.
+/// Returns a property that is JSON in templates and a string in the API.
 fn json_text(job: &Job<'_>, name: &str) -> Value {
     match job.property(name) {
         Some(Value::String(text)) => text.as_str().into(),
@@ -105,7 +105,7 @@ fn given(members: Value) -> Value {
     Value::Object(given.collect())
 }
 
-/// Creates or changes a rule with its targets. The name in a template's reference is `BUS|RULE` for
+/// Creates or updates a rule with its targets. The name in a template's reference is `BUS|RULE` for
 /// a rule of a bus other than the default one.
 async fn rule(job: &Job<'_>) -> Result<Physical, Failure> {
     let bus = job
@@ -264,7 +264,7 @@ async fn permission(job: &Job<'_>) -> Result<Physical, Failure> {
     Ok(physical(format!("{bus}|{id}"), Value::Null, place))
 }
 
-/// Creates or changes a resource whose properties are the members of its operations.
+/// Creates or updates a resource whose properties are the members of its operations.
 async fn named(job: &Job<'_>, noun: &str, name_of: &str) -> Result<Physical, Failure> {
     let name = job.id_or_name(name_of, 48);
     let mut input: Map<String, Value> = job.properties.clone();

@@ -1,5 +1,5 @@
-//! Connections: how API destinations prove who calls. The credentials are a secret of Secrets
-//! Manager, as at AWS.
+//! Connections: how calls to API destinations authenticate. The credentials are stored in a Secrets
+//! Manager secret, as on AWS.
 
 use std::time::Duration;
 
@@ -22,11 +22,11 @@ use crate::model::{
 };
 use crate::{MODEL, after, http, limit, not_found, taken, validation};
 
-/// Connections of an account: "Connections: 3,000".
+/// The maximum number of connections per account: "Connections: 3,000".
 const CONNECTIONS_MAX: u32 = 3_000;
-/// The pause before a token is asked for, and between two attempts.
+/// The delay before a token is requested, and between attempts.
 const AUTHORIZING: Duration = Duration::from_secs(2);
-/// Attempts to get the first token.
+/// The number of attempts to get the first token.
 const ATTEMPTS: u32 = 5;
 
 /// The members that are secret.
@@ -139,7 +139,7 @@ fn shown(parameters: &Value) -> Value {
     }
 }
 
-/// Checks that the parameters are those of the way of authorization.
+/// Checks that the parameters match the authorization type.
 fn check(kind: &str, parameters: &Value) -> Result<(), Error> {
     let needed = match kind {
         "BASIC" => "BasicAuthParameters",
@@ -173,7 +173,7 @@ fn missing(operation: &str, name: &str) -> Error {
     ))
 }
 
-/// Returns the state of a new connection. A client of OAuth has to get a token first.
+/// Returns the state of a new connection. An OAuth client has to get a token first.
 fn state(kind: &str) -> &'static str {
     match kind {
         "OAUTH_CLIENT_CREDENTIALS" => "AUTHORIZING",
@@ -246,7 +246,7 @@ fn passed_on(failure: Failure) -> Error {
     )
 }
 
-/// Deletes the secret of a connection. If that fails, the secret stays without a use.
+/// Deletes the secret of a connection. If that fails, the secret is left orphaned.
 async fn forget(cx: &Context, connection: &Connection) {
     let request = DeleteSecret {
         secret_id: &connection.secret_arn,
@@ -255,7 +255,7 @@ async fn forget(cx: &Context, connection: &Connection) {
     drop(secrets(cx).send(&request).await);
 }
 
-/// Has the first token of a client of OAuth asked for.
+/// Schedules the request for an OAuth client's first token.
 async fn authorize(cx: &Context, name: &str, connection: &Connection) -> Result<(), Error> {
     if connection.state != "AUTHORIZING" {
         return Ok(());
@@ -271,7 +271,7 @@ async fn authorize(cx: &Context, name: &str, connection: &Connection) -> Result<
     cx.promise_once(cx.uuid(), AUTHORIZING, delivery).await
 }
 
-/// Asks for the first token of a connection, and notes the result.
+/// Requests the first token of a connection, and records the result.
 pub(crate) async fn attempt(cx: &Context, name: &str, number: u32) -> Outcome {
     let Ok(Some(found)) = cx.get::<Connection>(name).await else {
         return Outcome::Done;
@@ -459,7 +459,7 @@ pub(crate) async fn delete_connection(
     Err(too_many_writers())
 }
 
-/// Takes the credentials from a connection.
+/// Removes the credentials from a connection.
 pub(crate) async fn deauthorize_connection(
     cx: &Context,
     input: DeauthorizeConnectionRequest,

@@ -1,7 +1,6 @@
-//! The way of one event to one target. An attempt that fails for a passing reason is made again, as
-//! the target's retry policy says. An event that cannot be delivered goes to the target's
-//! dead-letter queue. Source:
-//! <https://docs.aws.amazon.com/eventbridge/latest/userguide/eb-rule-dlq.html>.
+//! Delivers one event to one target. An attempt that fails transiently is retried according to the
+//! target's retry policy. An event that cannot be delivered goes to the target's dead-letter queue.
+//! Source: <https://docs.aws.amazon.com/eventbridge/latest/userguide/eb-rule-dlq.html>.
 
 use std::time::Duration;
 
@@ -22,11 +21,12 @@ use crate::{MODEL, PRINCIPAL, connections, http, metrics, replays, schedules};
 /// The default values of a retry policy.
 const ATTEMPTS_DEFAULT: u32 = 185;
 const AGE_DEFAULT: Duration = Duration::from_hours(24);
-/// The longest pause. With it, 185 retries take about a day.
+/// The maximum delay. With it, 185 retries take about a day.
 const PAUSE_MAX: Duration = Duration::from_secs(480);
-/// The pause after a dead-letter queue did not answer.
+/// The delay after a dead-letter queue did not respond.
 const AFTER_DEAD_LETTERS: Duration = Duration::from_secs(20);
-/// The buses that one event may pass through. The limit is ours: it ends loops of buses.
+/// The maximum number of buses that one event may pass through. The limit is Hearth's own: it
+/// breaks loops between buses.
 const BUSES_MAX: u8 = 5;
 
 /// The details of a delivery.
@@ -40,12 +40,12 @@ pub(crate) enum Owed {
         #[serde(default)]
         event: String,
         target: Box<Target>,
-        /// The number of buses that the event was on.
+        /// The number of buses that the event has passed through.
         buses: u8,
     },
-    /// The time of a schedule.
+    /// A scheduled time.
     Tick(schedules::Tick),
-    /// The first token of a connection.
+    /// The request for a connection's first token.
     Authorization {
         connection: String,
     },
@@ -59,12 +59,12 @@ pub(crate) fn details(owed: &Owed) -> Result<Body, Error> {
     Body::of(owed).map_err(|error| Error::internal_failure(error.to_string()))
 }
 
-/// Brings an event to a target for the rule's owner. If the target does not take it now, the
-/// message log owes it. Events for other buses always go through the log: each bus may multiply
-/// them.
+/// Delivers an event to a target on behalf of the rule's owner. If the target does not accept it
+/// now, it is queued in the message log. Events for other buses always go through the log, because
+/// each bus may fan them out.
 ///
 /// # Errors
-/// The message log does not take it.
+/// The message log does not accept it.
 pub(crate) async fn bring(
     home: &Context,
     (rule, event): (&str, &str),
@@ -92,7 +92,7 @@ pub(crate) async fn bring(
     }
 }
 
-/// Makes an attempt of a delivery.
+/// Attempts a delivery.
 pub(crate) fn attempt<'a>(cx: &'a Context, attempt: &'a Attempt) -> Delivering<'a> {
     Box::pin(async move {
         let (rule, target, buses) = match attempt.details.read::<Owed>() {
@@ -131,7 +131,7 @@ fn kind(target: &Target) -> (&str, &str) {
     (arn.service, arn.typed().0)
 }
 
-/// Whether Hearth brings events to a target.
+/// Whether Hearth can deliver events to a target.
 pub(crate) fn is_known(target: &Target) -> bool {
     matches!(
         kind(target),
@@ -142,17 +142,17 @@ pub(crate) fn is_known(target: &Target) -> bool {
     )
 }
 
-/// Whether a target is a stream of Kinesis.
+/// Whether a target is a Kinesis stream.
 pub(crate) fn is_stream(target: &Target) -> bool {
     kind(target).0 == "kinesis"
 }
 
-/// Whether EventBridge uses a target with a role alone.
+/// Whether EventBridge can use a target only with a role.
 pub(crate) fn needs_role(target: &Target) -> bool {
     matches!(kind(target), ("kinesis" | "firehose" | "events", _))
 }
 
-/// One event on its way to one target.
+/// One event being delivered to one target.
 struct Sending<'a> {
     cx: &'a Context,
     /// The name of the rule's document.
@@ -234,7 +234,7 @@ impl Sending<'_> {
         message
     }
 
-    /// Sends a message for the rule. The policy of the resource decides.
+    /// Sends a message on behalf of the rule. The resource policy must allow it.
     async fn send_as_service(&self, arn: &str, message: TargetMessage<'_>) -> Result<(), Failure> {
         let target = hearth_kit::Target::new(arn);
         target
@@ -323,7 +323,7 @@ impl Sending<'_> {
     }
 }
 
-/// Returns the pause after an attempt: 1 s, 2 s, 4 s and so on.
+/// Returns the delay after an attempt: 1 s, 2 s, 4 s and so on.
 fn pause(attempt: u32) -> Duration {
     let seconds = 1_u64 << attempt.saturating_sub(1).min(16);
     Duration::from_secs(seconds).min(PAUSE_MAX)

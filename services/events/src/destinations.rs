@@ -1,4 +1,4 @@
-//! API destinations: web addresses that events are sent to.
+//! API destinations: HTTP endpoints that events are sent to.
 
 use hearth_kit::{Context, Error, Found, New, timestamp, too_many_writers};
 
@@ -11,9 +11,9 @@ use crate::model::{
 };
 use crate::{after, limit, not_found, taken};
 
-/// API destinations of an account: "API destinations: 3,000".
+/// The maximum number per account: "API destinations: 3,000".
 const DESTINATIONS_MAX: u32 = 3_000;
-/// The rate that AWS sets if a request names none. Hearth sends as fast as the server answers.
+/// The rate that AWS sets if a request names none. Hearth sends as fast as the server responds.
 const RATE_DEFAULT: i32 = 300;
 
 fn arn(cx: &Context, name: &str, destination: &Destination) -> String {

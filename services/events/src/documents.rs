@@ -1,4 +1,5 @@
-//! The stored types. Events are no documents: they pass, and archives keep them in the message log.
+//! The stored types. Events are not documents: they pass through, and archives store them in the
+//! message log.
 
 use hearth_core::pattern::Pattern;
 use hearth_core::policy::Policy;
@@ -34,7 +35,7 @@ impl Watched for Bus {
     }
 }
 
-/// A rule with its targets. The name of the document is that of the bus and that of the rule.
+/// A rule with its targets. The document name combines the bus name and the rule name.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Rule {
     pub(crate) pattern: Option<String>,
@@ -42,10 +43,10 @@ pub(crate) struct Rule {
     pub(crate) state: String,
     pub(crate) description: Option<String>,
     pub(crate) role: Option<String>,
-    /// The service that made the rule.
+    /// The service that created the rule.
     pub(crate) managed_by: Option<String>,
-    /// The id of the ticks of the schedule. Each change of the schedule makes a new one, which ends
-    /// the ticks before.
+    /// The id of the schedule's ticks. Each change of the schedule creates a new id, which
+    /// invalidates the earlier ticks.
     pub(crate) ticks: String,
     /// The time from which a rate counts.
     pub(crate) since_ms: u64,
@@ -57,7 +58,7 @@ impl Rule {
         self.state != "DISABLED"
     }
 
-    /// Returns the first time of the schedule after a time.
+    /// Returns the first scheduled time after a given time.
     pub(crate) fn next_tick(&self, after_ms: u64) -> Option<u64> {
         match Schedule::parse(self.schedule.as_deref()?)? {
             Schedule::Rate(every) => {
@@ -73,7 +74,7 @@ impl Stored for Rule {
     const KIND: &'static str = "events/rule";
 }
 
-/// A rule as events meet it.
+/// The view of a rule that events are matched against.
 #[derive(Debug)]
 pub(crate) struct RuleView {
     /// The name of the document.
@@ -101,7 +102,7 @@ impl Watched for Rule {
 /// An archive of the events of a bus.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Archive {
-    /// The name of the queue of the message log that has the events. It is random.
+    /// The random name of the message log queue that holds the events.
     pub(crate) id: String,
     /// The name of the bus.
     pub(crate) bus: String,
@@ -128,7 +129,7 @@ impl Watched for Archive {
     }
 }
 
-/// The way of an archive's events back to their bus.
+/// A replay of an archive's events to their bus.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Replay {
     /// The name of the archive.
@@ -136,7 +137,7 @@ pub(crate) struct Replay {
     pub(crate) description: Option<String>,
     /// The bus of the events.
     pub(crate) bus_arn: String,
-    /// The ARNs of the rules that get the events. An empty list stands for all rules.
+    /// The ARNs of the rules that get the events. An empty list means all rules.
     pub(crate) rules: Vec<String>,
     /// The times of the first and the last event.
     pub(crate) from_ms: u64,
@@ -146,7 +147,7 @@ pub(crate) struct Replay {
     pub(crate) ended_ms: Option<u64>,
     /// The time of the last event that was replayed.
     pub(crate) last_ms: Option<u64>,
-    /// The number of events that the replay has not looked at yet.
+    /// The number of events that the replay has not examined yet.
     pub(crate) left: Option<u64>,
 }
 
@@ -154,7 +155,7 @@ impl Stored for Replay {
     const KIND: &'static str = "events/replay";
 }
 
-/// The way in which API destinations prove who calls. The credentials are in Secrets Manager.
+/// How calls to API destinations authenticate. The credentials are in Secrets Manager.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Connection {
     /// The random part of the ARN.
@@ -162,7 +163,7 @@ pub(crate) struct Connection {
     pub(crate) description: Option<String>,
     pub(crate) key_id: Option<String>,
     pub(crate) kind: String,
-    /// The parameters as they are shown, without secrets.
+    /// The parameters as they are returned to clients, without secrets.
     pub(crate) shown: serde_json::Value,
     pub(crate) secret_arn: String,
     pub(crate) state: String,
@@ -175,7 +176,7 @@ impl Stored for Connection {
     const KIND: &'static str = "events/connection";
 }
 
-/// A web address that events are sent to.
+/// An HTTP endpoint that events are sent to.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Destination {
     /// The random part of the ARN.

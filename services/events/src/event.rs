@@ -27,7 +27,7 @@ pub(crate) struct Event {
     pub(crate) replay_name: Option<String>,
 }
 
-/// Where and when an event was made.
+/// Where and when an event was created.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Origin<'a> {
     pub(crate) account: &'a AccountId,
@@ -36,7 +36,7 @@ pub(crate) struct Origin<'a> {
 }
 
 impl Event {
-    /// Makes an event without resources.
+    /// Creates an event without resources.
     pub(crate) fn new(
         id: String,
         (source, detail_type): (&str, &str),
@@ -63,7 +63,7 @@ impl Event {
     }
 }
 
-/// Returns a time in the form of events: `2026-12-24T18:00:00Z`.
+/// Formats a time for events: `2026-12-24T18:00:00Z`.
 pub(crate) fn time(unix_ms: u64) -> String {
     let seconds = i64::try_from(unix_ms / 1_000).unwrap_or_default();
     let time = OffsetDateTime::from_unix_timestamp(seconds).ok();
@@ -79,8 +79,8 @@ pub(crate) fn unix_ms(time: &str) -> Option<u64> {
         .checked_mul(1_000)
 }
 
-/// Reads a detail, which must be an object. The result has no spaces between its parts, and the
-/// order of its fields.
+/// Parses a detail, which must be an object. The result has no whitespace between tokens, and
+/// preserves the field order.
 pub(crate) fn detail(text: &str) -> Option<Box<RawValue>> {
     let fields: serde_json::Map<String, serde_json::Value> =
         hearth_core::json::from_str(text).ok()?;

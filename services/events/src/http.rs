@@ -1,5 +1,5 @@
-//! Events to web servers: to API destinations, and to APIs of API Gateway.
-//! Source: <https://docs.aws.amazon.com/eventbridge/latest/userguide/eb-api-destinations.html>.
+//! Delivery of events over HTTP, to API destinations and API Gateway APIs. Source:
+//! <https://docs.aws.amazon.com/eventbridge/latest/userguide/eb-api-destinations.html>.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -17,7 +17,7 @@ use crate::paths;
 use crate::tokens::{self, Token};
 
 impl HttpParameters {
-    /// Returns the parameters with values of an event in the place of paths.
+    /// Returns the parameters with their JSON paths replaced by values from the event.
     pub fn of(&self, event: &Value) -> Self {
         let resolve = |text: &String| match text.starts_with("$.") {
             true => paths::text(event, text).unwrap_or_default(),
@@ -38,7 +38,7 @@ impl HttpParameters {
     }
 }
 
-/// A request that is put together.
+/// An HTTP request under construction.
 struct Draft {
     url: String,
     headers: Vec<(String, String)>,
@@ -46,7 +46,7 @@ struct Draft {
 }
 
 impl Draft {
-    /// Begins a request with the parameters of a target. Its values replace the `*` of the address.
+    /// Starts a request with the parameters of a target. Its values replace the `*` of the URL.
     fn new(url: &str, parameters: Option<&HttpParameters>) -> Self {
         let parameters = parameters.cloned().unwrap_or_default();
         let mut values = parameters.path_parameter_values.into_iter().flatten();
@@ -89,7 +89,7 @@ impl Draft {
     }
 }
 
-/// Encodes a text for a URL.
+/// Percent-encodes a string for a URL.
 fn encode(text: &str) -> String {
     let mut encoded = String::new();
     for byte in text.bytes() {
@@ -106,7 +106,8 @@ fn encode(text: &str) -> String {
 /// Sends an event to an API destination, and returns the response. The context is that of the role.
 ///
 /// # Errors
-/// The role may not use the destination, there is none, or it does not take the event.
+/// The role may not use the destination, the destination does not exist, or it does not accept the
+/// event.
 pub async fn send(
     cx: &Context,
     parameters: Option<&HttpParameters>,
@@ -127,7 +128,7 @@ pub async fn send(
     };
     let destination = cx.get::<Destination>(name).await?;
     let destination = destination.ok_or_else(|| missing("API destination"))?.value;
-    // The ARN of the target may have another id than the destination of its name.
+    // The target's ARN may have a different id than the destination with that name.
     let own = cx.arn(
         "events",
         &format!("api-destination/{name}/{}", destination.id),
@@ -175,7 +176,7 @@ pub async fn send(
     Ok(response)
 }
 
-/// Returns the header that proves who calls.
+/// Returns the authentication header.
 async fn authorization(
     cx: &Context,
     credentials: &Credentials,
@@ -257,7 +258,7 @@ fn with_fields(input: &str, fields: Vec<(String, String)>) -> String {
     Value::Object(all).to_string()
 }
 
-/// Checks the status of an answer. "EventBridge retries requests with the status codes 401, 407,
+/// Checks the status of a response. "EventBridge retries requests with the status codes 401, 407,
 /// 409, 429 and 5xx."
 fn check(response: &Response<Bytes>) -> Result<(), Failure> {
     let status = response.status();
@@ -273,11 +274,11 @@ fn check(response: &Response<Bytes>) -> Result<(), Failure> {
     ))
 }
 
-/// Sends an event to an API of API Gateway, and returns the answer. `resource` is
+/// Sends an event to an API Gateway API, and returns the response. `resource` is
 /// `ID/STAGE/METHOD/PATH`.
 ///
 /// # Errors
-/// The API does not take the event.
+/// The API does not accept the event.
 pub async fn invoke(
     cx: &Context,
     parameters: Option<&HttpParameters>,

@@ -9,20 +9,20 @@ use serde_json::{Value, json};
 use crate::model::{InputTransformer, Target};
 use crate::paths;
 
-/// The largest input that a template makes. An event is not larger, either.
+/// The maximum size of the input that a template produces. It is also the maximum size of an event.
 const FILLED_MAX: usize = 1 << 20;
 
-/// The rule that an event met, as templates can name it.
+/// The rule that matched an event, as exposed to template variables.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Met<'a> {
     pub(crate) rule_arn: &'a str,
     pub(crate) rule_name: &'a str,
-    /// The time at which the bus got the event.
+    /// The time at which the bus received the event.
     pub(crate) at: &'a str,
 }
 
-/// Returns the input of a target for an event. `text` is the event as JSON. `None`: the template
-/// makes no JSON of this event, or too much, so there is nothing to send.
+/// Returns the input of a target for an event. `text` is the event as JSON. `None`: the template's
+/// output for this event is not JSON or is too large, so there is nothing to send.
 pub(crate) fn input(target: &Target, event: &Value, text: &str, met: Met<'_>) -> Option<String> {
     if let Some(constant) = &target.input {
         return Some(constant.clone());
@@ -51,7 +51,7 @@ fn transform(
         "aws.events.event.ingestion-time" => Some(met.at.into()),
         "aws.events.event.json" => hearth_core::json::from_str(text).ok(),
         "aws.events.event" => Some(without_detail(event, met.at)),
-        // A variable for a missing field is an empty text.
+        // A variable for a missing field is an empty string.
         name => Some(paths::find(event, paths.get(name)?).unwrap_or_else(|| "".into())),
     };
     fill(&transformer.input_template, find)
@@ -66,8 +66,8 @@ fn without_detail(event: &Value, at: &str) -> Value {
     })
 }
 
-/// Puts values into a template. `find` returns the value of a variable. `None`: the result is no
-/// JSON or too large.
+/// Substitutes values into a template. `find` returns the value of a variable. `None`: the result
+/// is not JSON or is too large.
 pub fn fill(template: &str, find: impl Fn(&str) -> Option<Value>) -> Option<String> {
     let is_object = template.trim_start().starts_with(['{', '[']);
     let (mut filled, mut rest, mut is_text) = (String::new(), template, false);
@@ -87,7 +87,7 @@ pub fn fill(template: &str, find: impl Fn(&str) -> Option<Value>) -> Option<Stri
             rest = after;
             continue;
         }
-        // An escaped character never ends a text.
+        // An escaped character never terminates a string.
         let next = match character {
             '\\' => rest.chars().nth(1).map_or(1, |next| 1 + next.len_utf8()),
             other => other.len_utf8(),
@@ -100,13 +100,13 @@ pub fn fill(template: &str, find: impl Fn(&str) -> Option<Value>) -> Option<Stri
     (!is_object || is_json(&filled)).then_some(filled)
 }
 
-/// Returns a value as it stands in a template. Within a text, it has no quotation marks.
+/// Formats a value for a template. Inside a string, it has no quotation marks.
 fn show(value: &Value, is_text: bool, is_object: bool) -> String {
     let json = value.to_string();
     match value {
         _ if !is_text => json,
         Value::String(_) => json[1..json.len() - 1].to_owned(),
-        // AWS leaves the marks in templates of objects, which makes these invalid.
+        // AWS keeps the quotation marks in object templates, which makes them invalid.
         Value::Object(_) | Value::Array(_) if is_object => json,
         _ => json.replace('"', ""),
     }

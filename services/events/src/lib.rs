@@ -1,15 +1,15 @@
-//! Amazon EventBridge: buses, and rules that bring their events to functions, queues, topics, other
-//! buses and web servers.
+//! Amazon EventBridge: buses, and rules that deliver their events to functions, queues, topics,
+//! other buses and HTTP endpoints.
 //!
 //! This file is the table of operations. `documents` has the stored types.
 //!
 //! - `buses`, `rules` and `targets` have the handlers of the control operations.
-//! - `put` accepts events, `publish` finds the matching rules by the index of `routes`, and
-//!   `deliver` brings an event to a target. `input` and `paths` are the rules for a target's input.
-//! - `schedules` has the rules that fire by the clock.
-//! - `connections` and `destinations` name web servers, and `http` sends requests to them with
-//!   the `tokens` that they ask for.
-//! - `archives` keep events, and `replays` bring them back.
+//! - `put` accepts events, `publish` finds the matching rules using the index in `routes`, and
+//!   `deliver` delivers an event to a target. `input` and `paths` build a target's input.
+//! - `schedules` has the scheduled rules.
+//! - `connections` and `destinations` define HTTP endpoints, and `http` sends requests to them with
+//!   the `tokens` that they require.
+//! - `archives` store events, and `replays` publish them again.
 
 mod access;
 mod archives;
@@ -56,7 +56,7 @@ static MODEL: LazyLock<Model> = LazyLock::new(|| Model::read(include_str!("../mo
 
 /// The name of the service in the policies of functions, queues and topics.
 const PRINCIPAL: &str = "events.amazonaws.com";
-/// Items in a page, if the request does not say.
+/// The default page size.
 const PAGE: usize = 100;
 
 /// Returns the service with its operations and their handlers.
@@ -102,7 +102,7 @@ pub fn service() -> Service {
     with_servers_and_archives(service)
 }
 
-/// Adds the operations for web servers and for archives.
+/// Adds the operations for HTTP endpoints and for archives.
 fn with_servers_and_archives(service: Service) -> Service {
     service
         .on_each(&["CreateConnection", "UpdateConnection"], connect)
@@ -185,12 +185,12 @@ fn invalid_pattern(reason: Invalid) -> Error {
     Error::new(codes::INVALID_EVENT_PATTERN, reason.to_string())
 }
 
-/// Returns an error of the message log.
+/// Converts a message log error.
 fn log_failure(error: hearth_core::Error) -> Error {
     Error::new(codes::INTERNAL, error.message.clone()).with_source(error)
 }
 
-/// Returns the name in a token of a list.
+/// Returns the name in a pagination token.
 fn after(token: Option<&str>) -> Result<Option<String>, Error> {
     let invalid = || validation("Parameter NextToken is not valid.");
     let read = |token| hearth_kit::page::after(token).ok_or_else(invalid);

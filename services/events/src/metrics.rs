@@ -5,8 +5,8 @@ use hearth_kit::{Context, Counted};
 
 use crate::names::DEFAULT;
 
-/// Counts something for a rule. `document` is the name of the rule's document, and `names` are
-/// those of the metrics.
+/// Increments metrics for a rule. `document` is the name of the rule's document, and `names` are
+/// the metric names.
 pub(crate) fn count(cx: &Context, document: &str, names: &[&str]) {
     let (bus, rule) = document.rsplit_once('/').unwrap_or((DEFAULT, document));
     let dimensions = [("EventBusName", bus), ("RuleName", rule)];

@@ -1,4 +1,4 @@
-//! The names and ARNs of buses and rules, and the ARNs that policies are asked about.
+//! The names and ARNs of buses and rules, and the ARNs that policies are evaluated for.
 
 use hearth_core::Arn;
 use hearth_core::ids::AccountId;
@@ -33,7 +33,7 @@ impl BusName {
         Self::of_arn(text).unwrap_or_else(own)
     }
 
-    /// Reads the ARN of a bus.
+    /// Parses the ARN of a bus.
     pub(crate) fn of_arn(arn: &str) -> Option<Self> {
         let (account, resource) = split(arn)?;
         Some(Self {
@@ -55,7 +55,7 @@ impl BusName {
     }
 }
 
-/// Returns the account and the resource of an ARN of EventBridge.
+/// Returns the account and the resource of an EventBridge ARN.
 fn split(arn: &str) -> Option<(&str, &str)> {
     let arn = Arn::parse(arn).filter(|arn| arn.service == "events")?;
     Some((arn.account, arn.resource))
@@ -86,14 +86,14 @@ pub(crate) enum Named {
 }
 
 impl Named {
-    /// Reads the ARN of a bus or a rule.
+    /// Parses the ARN of a bus or a rule.
     pub(crate) fn of_arn(arn: &str) -> Option<Self> {
         if let Some(bus) = BusName::of_arn(arn) {
             return Some(Self::Bus(bus));
         }
         let (account, resource) = split(arn)?;
         let name = resource.strip_prefix("rule/")?;
-        // Names of buses of partners contain slashes, names of rules do not.
+        // Partner bus names contain slashes; rule names do not.
         let (bus, rule) = name.rsplit_once('/').unwrap_or((DEFAULT, name));
         let bus = BusName {
             account: account.parse().ok()?,
@@ -102,7 +102,7 @@ impl Named {
         Some(Self::Rule(bus, rule.to_owned()))
     }
 
-    /// Returns the bus or the rule that a request is about.
+    /// Returns the bus or the rule that a request refers to.
     fn of_request(cx: &Context, operation: &str, members: &Map<String, Value>) -> Option<Self> {
         let text = |member: &str| members.get(member).and_then(Value::as_str);
         if let Some(arn) = text("ResourceARN") {
@@ -122,7 +122,7 @@ impl Named {
     }
 }
 
-/// The kinds of resources with a name of their own, by the member that has the name.
+/// The kinds of resources that have their own name, by the member that holds the name.
 const NAMED: [(&str, &[&str], &str); 4] = [
     ("ArchiveName", &[], "archive"),
     ("ReplayName", &[], "replay"),
@@ -130,8 +130,8 @@ const NAMED: [(&str, &[&str], &str); 4] = [
     ("Name", &["ApiDestination"], "api-destination"),
 ];
 
-/// Returns the bus that a request is about, and the ARN of its resource, except for events. `*`:
-/// the request is about no single resource.
+/// Returns the bus that a request refers to, and the ARN of its resource, except for events. `*`:
+/// the request does not refer to a single resource.
 pub(crate) fn resource(
     cx: &Context,
     operation: &str,

@@ -32,7 +32,7 @@ pub fn find(event: &Value, path: &str) -> Option<Value> {
     }
 }
 
-/// Returns the value at a path as a text.
+/// Returns the value at a path as a string.
 pub(crate) fn text(event: &Value, path: &str) -> Option<String> {
     match find(event, path)? {
         Value::String(text) => Some(text),

@@ -1,4 +1,4 @@
-//! The way of an event from a bus to the targets of the matching rules.
+//! Routes an event from a bus to the targets of the matching rules.
 
 use std::sync::Arc;
 
@@ -15,23 +15,23 @@ use crate::names::{DEFAULT, rule_arn};
 use crate::routes::Routes;
 use crate::{archives, deliver, metrics, paths};
 
-/// Rules whose targets get an event at the same time.
+/// The number of rules whose targets receive an event concurrently.
 const AT_ONCE: usize = 64;
 
-/// The way that an event has come.
+/// How an event arrived at the bus.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Way {
-    /// The buses that it was on before.
+    /// The number of buses that it passed through before.
     pub(crate) buses: u8,
-    /// The rules that a replay is for. An empty list stands for all rules.
+    /// The rules that a replay is for. An empty list means all rules.
     pub(crate) rules: Vec<String>,
 }
 
-/// Brings an event to the targets of all matching rules of a bus, and into the archives. An event
-/// for a bus that does not exist is dropped, as at AWS.
+/// Delivers an event to the targets of all matching rules of a bus, and into the archives. An event
+/// for a bus that does not exist is dropped, as on AWS.
 ///
 /// # Errors
-/// The message log does not take what is owed to a target.
+/// The message log does not accept a pending delivery to a target.
 pub(crate) async fn publish(
     home: &Context,
     bus: &str,
@@ -73,10 +73,10 @@ pub(crate) struct Published<'a> {
 }
 
 impl Published<'_> {
-    /// Brings the event to the targets of a rule.
+    /// Delivers the event to the targets of a rule.
     ///
     /// # Errors
-    /// The message log does not take what is owed to a target.
+    /// The message log does not accept a pending delivery to a target.
     pub(crate) async fn meet(self, home: &Context, rule: &Arc<RuleView>) -> Result<(), Error> {
         metrics::count(home, &rule.name, &["TriggeredRules"]);
         let arn = rule_arn(home, &rule.name);
@@ -110,7 +110,7 @@ impl Published<'_> {
     }
 }
 
-/// Returns the parameters of a stream with the partition key itself in the place of its path.
+/// Returns the stream parameters with the partition key path replaced by the key itself.
 fn partition(target: &Target, event: &Value) -> KinesisParameters {
     let path = target.kinesis_parameters.as_ref();
     let key = path.and_then(|path| paths::text(event, &path.partition_key_path));

@@ -21,11 +21,11 @@ const ENTRIES_MAX_BYTES: usize = 1 << 20;
 /// The size of an event's time, as AWS counts it.
 const TIME_BYTES: usize = 14;
 
-/// The reason why a bus does not take an event: the code and the text.
+/// Why a bus rejects an event: the error code and message.
 type Refused = (&'static str, String);
 
-/// Puts events on buses. The answer comes when each target has its event, or the message log owes
-/// it.
+/// Puts events on buses. Responds once every target has received its event or the delivery is
+/// queued in the message log.
 pub(crate) async fn put_events(
     cx: &Context,
     input: PutEventsRequest,
@@ -91,7 +91,7 @@ async fn put(cx: &Context, entry: PutEventsRequestEntry) -> Result<String, Refus
     Ok(id)
 }
 
-/// Makes the event of an entry.
+/// Builds the event for an entry.
 fn read(cx: &Context, entry: PutEventsRequestEntry) -> Result<Event, Refused> {
     let given = |value: Option<String>, name: &str| {
         value.filter(|value| !value.is_empty()).ok_or_else(|| {
@@ -122,7 +122,7 @@ fn read(cx: &Context, entry: PutEventsRequestEntry) -> Result<Event, Refused> {
     Ok(event)
 }
 
-/// Tests a pattern with an event, which needs the members of real ones.
+/// Tests a pattern against an event, which must have the members of a real event.
 pub(crate) async fn test_event_pattern(
     _: &Context,
     input: TestEventPatternRequest,

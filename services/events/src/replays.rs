@@ -1,8 +1,8 @@
-//! Replays: the events of an archive come to their bus once more.
+//! Replays: an archive's events are published to their bus again.
 //!
-//! The log hands out the events that it last handed out longest ago. So a replay takes as many
-//! events as the archive had, gives each back, and has seen all of them. If a gateway is lost, the
-//! events that it had come again at the end. An archive has one replay at a time, and others wait.
+//! The log leases the least recently leased events first. So a replay that leases as many events as
+//! the archive had, and releases each, has seen all of them. If a gateway is lost, the events that
+//! it held come up again at the end. An archive runs one replay at a time; others wait.
 
 use std::time::Duration;
 
@@ -23,14 +23,15 @@ use crate::names::{BusName, bus_arn};
 use crate::publish::{Way, publish};
 use crate::{MODEL, after, archives, buses, limit, log_failure, not_found, taken, validation};
 
-/// Replays of an account. AWS keeps them for 90 days.
+/// The maximum number of replays per account. AWS keeps them for 90 days.
 const REPLAYS_MAX: u32 = 10_000;
-/// Events that are taken from the archive at once.
+/// The number of events leased from the archive at once.
 const BATCH: u32 = 50;
 const LEASE: Duration = Duration::from_mins(1);
-/// The time after which an attempt ends and the next one goes on. It ends before its own lease.
+/// The time after which an attempt stops and the next one continues. It stops before its own lease
+/// expires.
 const ATTEMPT_MS: u64 = 20_000;
-/// The pause before another look at an archive that is in use, or at a silent log.
+/// The delay before rechecking an archive that is in use, or a log that does not respond.
 const PAUSE: Duration = Duration::from_secs(1);
 
 fn arn(cx: &Context, name: &str) -> String {
@@ -45,7 +46,7 @@ fn wrong(member: &str, reason: &str) -> Error {
     validation(format!("Parameter {member} is not valid. Reason: {reason}"))
 }
 
-/// Returns the name and the document of the archive that a request is about.
+/// Returns the name and the document of the archive that a request refers to.
 async fn source(
     cx: &Context,
     input: &StartReplayRequest,
@@ -139,8 +140,8 @@ pub(crate) async fn attempt(cx: &Context, name: &str) -> Outcome {
     }
 }
 
-/// Takes events from the archive until there are no more or the time is over. Returns whether the
-/// replay has ended.
+/// Leases events from the archive until none remain or the time is up. Returns whether the replay
+/// has finished.
 async fn go_on(cx: &Context, name: &str) -> Result<bool, Error> {
     let Some(found) = cx.get::<Replay>(name).await? else {
         return Ok(true);
@@ -190,7 +191,7 @@ async fn go_on(cx: &Context, name: &str) -> Result<bool, Error> {
     end(cx, name, "COMPLETED").await
 }
 
-/// Replays some of the events that are left. Returns the number of events that it has seen, and the
+/// Replays some of the remaining events. Returns the number of events that it has seen, and the
 /// time of the last one that it replayed.
 async fn play_some(
     cx: &Context,
@@ -207,7 +208,7 @@ async fn play_some(
     let messages = cx.platform.messages();
     let batch = messages.lease(wanted).await.map_err(log_failure)?;
     if batch.is_empty() {
-        // A lost gateway may still have some of them, or their retention has ended.
+        // A lost gateway may still hold some of them, or their retention has expired.
         let counts = messages.count(queue).await.map_err(log_failure)?;
         return match counts.leased {
             0 => Ok((left, None)),
@@ -222,7 +223,7 @@ async fn play_some(
     Ok((u64::try_from(batch.len()).unwrap_or(u64::MAX), last_ms))
 }
 
-/// Puts one event on its bus, if the replay is for it. Returns the time of the event.
+/// Puts one event on its bus, if the replay covers it. Returns the time of the event.
 async fn play(
     cx: &Context,
     name: &str,
@@ -246,7 +247,7 @@ async fn play(
     Ok(Some(at))
 }
 
-/// Gives events back to the archive.
+/// Releases events back to the archive.
 async fn give_back(cx: &Context, batch: &[Leased]) -> Result<(), Error> {
     let due = UnixMs(cx.platform.unix_ms());
     for one in batch {
@@ -264,14 +265,14 @@ async fn give_back(cx: &Context, batch: &[Leased]) -> Result<(), Error> {
     Ok(())
 }
 
-/// Ends a replay, and lets the next one have the archive.
+/// Completes a replay, and frees the archive for the next one.
 async fn end(cx: &Context, name: &str, state: &str) -> Result<bool, Error> {
     let ended = cx.update(name, |found: &mut Found<Replay>| {
         let replay = &mut found.value;
         let state = match &*replay.state {
             "CANCELLING" => "CANCELLED",
             "STARTING" | "RUNNING" => state,
-            // A gateway was lost after it had noted the end.
+            // A gateway was lost after it had recorded the completion.
             _ => return Ok(replay.archive.clone()),
         };
         state.clone_into(&mut replay.state);
@@ -374,7 +375,7 @@ pub(crate) async fn list_replays(
 /// Deletes the replays that ended long ago: "EventBridge deletes replays after 90 days."
 ///
 /// # Errors
-/// The controllers do not answer.
+/// The controllers do not respond.
 pub(crate) async fn forget(cx: &Context) -> Result<(), Error> {
     let oldest = cx
         .platform

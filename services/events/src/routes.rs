@@ -1,4 +1,4 @@
-//! The rules of each bus, in an index. It is made anew after a change of the account's rules.
+//! An index of each bus's rules. It is rebuilt after the account's rules change.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -11,7 +11,7 @@ use tracing::warn;
 use crate::documents::{Rule, RuleView};
 use crate::metrics;
 
-/// The accounts whose rules are in the memory of a gateway. More accounts begin again.
+/// The maximum number of accounts whose rules a gateway caches. Beyond that, the cache is reset.
 const ACCOUNTS_MAX: usize = 1_000;
 
 /// The enabled rules with patterns of one bus.
@@ -30,12 +30,12 @@ impl Bus {
 
 type Buses = Arc<BTreeMap<String, Bus>>;
 
-/// The rules of all accounts that got events.
+/// The rules of all accounts that received events.
 #[derive(Debug, Default)]
 pub(crate) struct Routes(Mutex<HashMap<AccountId, (Mark, Buses)>>);
 
 impl Routes {
-    /// Returns the rules of a bus that match an event. A rule that cannot be evaluated counts a
+    /// Returns the rules of a bus that match an event. A rule that cannot be evaluated counts as a
     /// failed invocation.
     pub(crate) fn matching(
         &self,

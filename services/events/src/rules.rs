@@ -14,7 +14,7 @@ use crate::model::{
 use crate::names::{BusName, DEFAULT, document, rule_arn};
 use crate::{after, buses, invalid_pattern, limit, not_found, schedules, validation};
 
-/// The rules of one bus. AWS has a quota of 300, which it raises on request.
+/// The maximum number of rules per bus. AWS has a quota of 300, which it raises on request.
 const RULES_MAX: u32 = 20_000;
 
 pub(crate) fn missing(bus: &str, rule: &str) -> Error {
@@ -30,7 +30,7 @@ pub(crate) async fn find(home: &Context, bus: &BusName, rule: &str) -> Result<Fo
     found.ok_or_else(|| missing(&bus.name, rule))
 }
 
-/// Checks that a request may change a rule. Rules of services are theirs.
+/// Checks that a request may change a rule. Managed rules belong to their service.
 pub(crate) fn check_manager(cx: &Context, rule: &Rule, forces: Option<bool>) -> Result<(), Error> {
     let is_service = matches!(cx.caller.identity, Identity::Service { .. });
     match &rule.managed_by {
@@ -71,7 +71,7 @@ fn check(input: &PutRuleRequest, bus: &str) -> Result<(), Error> {
     }
 }
 
-/// Creates a rule, or replaces the settings of one. The targets stay.
+/// Creates a rule, or replaces the settings of one. Its targets are kept.
 pub(crate) async fn put_rule(
     cx: &Context,
     input: PutRuleRequest,
@@ -190,7 +190,7 @@ pub(crate) async fn delete_rule(cx: &Context, input: DeleteRuleRequest) -> Resul
     Err(too_many_writers())
 }
 
-/// Returns a rule as lists show it.
+/// Returns a rule in the list format.
 fn show(home: &Context, found: Found<Rule>) -> ShownRule {
     let arn = Some(rule_arn(home, &found.name));
     let (bus, name) = found.name.rsplit_once('/').unwrap_or_default();

@@ -1,6 +1,6 @@
-//! Rules on a schedule. The message log always has the next tick of each rule. Whichever gateway
-//! gets the tick first asks for the one after it, then sends the event. So ticks go on while
-//! gateways come and go, and a tick that falls due while there is none comes late.
+//! Scheduled rules. The message log always holds the next tick of each rule. Whichever gateway
+//! receives a tick first schedules the next one, then sends the event. So ticks continue while
+//! gateways come and go, and a tick that falls due while no gateway is running fires late.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,11 +17,12 @@ use crate::names::rule_arn;
 use crate::publish::{Published, Way};
 use crate::{MODEL, replays};
 
-/// The time for which ticks are made up for. Ours: AWS does not say.
+/// How far back missed ticks are caught up. The limit is Hearth's own: AWS does not document one.
 const LATE_MAX_MS: u64 = 60 * 60 * 1_000;
-/// The longest pause. A tick further away comes back meanwhile, and ends if its rule has changed.
+/// The maximum delay. A tick that is further away is redelivered in the meantime, and is dropped if
+/// its rule has changed.
 const PAUSE_MAX: Duration = Duration::from_hours(24);
-/// The pause after a tick that found the store or the log silent.
+/// The delay after a tick for which the store or the log did not respond.
 const AFTER_FAILURE: Duration = Duration::from_secs(5);
 
 /// A time at which a rule fires.
@@ -29,7 +30,7 @@ const AFTER_FAILURE: Duration = Duration::from_secs(5);
 pub(crate) struct Tick {
     /// The name of the rule's document.
     rule: String,
-    /// The rule's [`Rule::ticks`] when the tick was made.
+    /// The rule's [`Rule::ticks`] when the tick was created.
     of: String,
     at_ms: u64,
 }
@@ -43,17 +44,17 @@ impl Tick {
     }
 }
 
-/// Returns the pause until a time. It is zero if the time has come.
+/// Returns the delay until a time. It is zero if the time has come.
 fn pause(cx: &Context, at_ms: u64) -> Duration {
     let pause = at_ms.saturating_sub(cx.platform.unix_ms());
     Duration::from_millis(pause).min(PAUSE_MAX)
 }
 
-/// Has the log keep the first tick of a rule after a time. Several gateways may do so at the same
-/// time.
+/// Queues a rule's first tick after a given time in the log. Several gateways may do so
+/// concurrently.
 ///
 /// # Errors
-/// The log does not take the tick.
+/// The log does not accept the tick.
 pub(crate) async fn promise(
     cx: &Context,
     name: &str,
@@ -121,7 +122,7 @@ async fn fire(cx: &Context, tick: &Tick) -> Result<Outcome, Error> {
 }
 
 /// Makes sure that the log has the next tick of each rule of an account. A gateway may have died
-/// after it changed a rule. Old replays go, too.
+/// after it changed a rule. Also deletes old replays.
 pub(crate) fn keep_up(cx: &Context) -> Kept<'_> {
     Box::pin(async move {
         replays::forget(cx).await?;

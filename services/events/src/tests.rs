@@ -1,4 +1,5 @@
-//! The operations on a platform in memory, with services for the targets that note what they get.
+//! Tests of the operations on an in-memory platform, with fake target services that record what
+//! they receive.
 
 use std::sync::{Arc, Mutex};
 
@@ -16,11 +17,11 @@ const FUNCTION: &str = "arn:aws:lambda:us-east-1:123456789012:function:f";
 const QUEUE: &str = "arn:aws:sqs:us-east-1:123456789012:q";
 const ARN: &str = "arn:aws:events:us-east-1:123456789012";
 
-/// The inputs that a fake service got.
+/// The inputs that a fake service received.
 type Seen = Arc<Mutex<Vec<Value>>>;
 
-/// Makes a service that notes its inputs. Inputs with `gone` are for a resource that does not
-/// exist, and those with `busy` fail for a passing reason.
+/// Creates a fake service that records its inputs. Inputs with `gone` are for a resource that does
+/// not exist, and those with `busy` fail with a transient error.
 fn fake(name: &str, operations: &'static [&'static str], seen: &Seen) -> Service {
     let all = operations
         .iter()
@@ -103,7 +104,7 @@ impl World {
         answer.unwrap_or_else(|error| panic!("{operation} {input}: {error:?}"))
     }
 
-    /// Makes a rule of a bus with one target.
+    /// Creates a rule on a bus with one target.
     fn rule(&self, bus: &str, name: &str, pattern: &Value, target: Value) {
         let rule = json!({"Name": name, "EventBusName": bus, "EventPattern": pattern.to_string()});
         self.ok("PutRule", rule);
@@ -253,7 +254,7 @@ fn a_rule_fires_by_the_clock_and_each_time_once() {
     let count = || world.function.lock().unwrap().len();
     for (minutes, expected) in [(4, 0), (1, 1), (4, 1), (1, 2), (15, 5)] {
         world.memory.advance(minutes * 60_000);
-        // Each gateway looks after the ticks.
+        // Each gateway maintains the ticks.
         run(world.service.keep_up(&world.cx)).unwrap();
         run(world.service.keep_up(&world.cx)).unwrap();
         world.deliver();
@@ -263,7 +264,7 @@ fn a_rule_fires_by_the_clock_and_each_time_once() {
     let event: Value = serde_json::from_str(payload.as_str().unwrap()).unwrap();
     assert_eq!(event["detail-type"], "Scheduled Event");
     assert_eq!(event["resources"], json!([format!("{ARN}:rule/tick")]));
-    // The log brings a distant tick back once a day.
+    // The log redelivers a distant tick once a day.
     let rule = json!({"Name": "tick", "ScheduleExpression": "rate(3 days)"});
     world.ok("PutRule", rule);
     for expected in [0, 0, 1] {

@@ -1,5 +1,5 @@
-//! The OAuth tokens of connections. A gateway keeps a token until shortly before its end, or until
-//! a server refuses it.
+//! The OAuth tokens of connections. A gateway caches a token until shortly before it expires, or
+//! until a server rejects it.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};
@@ -9,14 +9,14 @@ use hearth_kit::{Context, Failure};
 use crate::connections::Credentials;
 use crate::http;
 
-/// The tokens that a gateway keeps.
+/// The maximum number of tokens that a gateway caches.
 const TOKENS_MAX: usize = 3_000;
-/// The time for which a token is used if its server names none, milliseconds.
+/// How long a token is used if its server gives no lifetime, in milliseconds.
 const USED_MS: u64 = 300_000;
-/// The time before the end of a token in which it is not used any more, milliseconds.
+/// How long before its expiry a token is no longer used, in milliseconds.
 const MARGIN_MS: u64 = 30_000;
 
-/// A token as its server gave it.
+/// A token as its server issued it.
 pub(crate) struct Token {
     pub(crate) text: String,
     /// The time for which the token is valid, in seconds.
@@ -48,7 +48,7 @@ impl Tokens {
     }
 }
 
-/// Returns the text that stands for credentials.
+/// Returns the cache key for credentials.
 fn key(credentials: &Credentials) -> String {
     serde_json::to_string(credentials).unwrap_or_default()
 }
@@ -65,7 +65,7 @@ pub(crate) async fn get(cx: &Context, credentials: &Credentials) -> Result<Strin
     Ok(token.text)
 }
 
-/// Forgets the token of a client, since a server refused it.
+/// Evicts a client's token because a server rejected it.
 pub(crate) fn forget(cx: &Context, credentials: &Credentials) {
     let tokens = cx.part::<Tokens>();
     let mut all = tokens.0.lock().unwrap_or_else(PoisonError::into_inner);

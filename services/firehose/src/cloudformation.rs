@@ -7,7 +7,7 @@ use hearth_kit::cloudformation::{
 use serde_json::{Value, json};
 
 const SERVICE: &str = "firehose";
-/// The properties that are destinations, without their last part.
+/// The properties that are destinations, without their suffix.
 const DESTINATIONS: [&str; 2] = ["ExtendedS3Destination", "S3Destination"];
 
 pub(crate) static PROVIDER: Provider = Provider::new(
@@ -41,7 +41,7 @@ async fn create(job: &Job<'_>) -> Result<Physical, Failure> {
         .call(SERVICE, "CreateDeliveryStream", input.into())
         .await
     {
-        // A gateway that died had made it.
+        // A gateway created it and then died.
         Err(failure) if failure.is_taken() && job.is_own("DeliveryStreamName") => {}
         made => drop(made?),
     }

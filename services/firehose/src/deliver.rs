@@ -1,4 +1,4 @@
-//! Deliveries: the records of a stream that wait become an object.
+//! Deliveries: a stream's buffered records become an object.
 
 use std::io::Write as _;
 use std::time::Duration;
@@ -25,21 +25,22 @@ use crate::records::unpack;
 use crate::transform::{Changed, Unchanged, transform};
 use crate::{PRINCIPAL, arn};
 
-/// The time for which no other gateway gets the records. It is longer than an attempt.
+/// How long no other gateway can lease the records. It is longer than an attempt.
 const LEASE: Duration = Duration::from_mins(1);
-/// The most bytes of an object. AWS's limit is 128 MiB, but gateways hold the object in memory.
+/// The maximum object size in bytes. AWS's limit is 128 MiB, but gateways hold the object in
+/// memory.
 const OBJECT_MAX_BYTES: usize = 16 << 20;
-/// The most messages of the log whose records are in one object.
+/// The maximum number of log messages whose records go into one object.
 const OBJECT_MAX_MESSAGES: usize = 4_000;
-/// The messages that are leased at once, each of at most 1 MiB.
+/// The number of messages leased at once, each of at most 1 MiB.
 const LEASED_AT_ONCE: u32 = 16;
-/// The pause after a failure, and the time for which deliveries are tried.
+/// The delay after a failure, and how long deliveries are retried.
 const AFTER_FAILURE: Duration = Duration::from_secs(10);
 const TRIED: Duration = Duration::from_hours(24);
-/// The attempts after which records that the function cannot change are given up. "The invocation
-/// is retried three times".
+/// The number of attempts after which records that the function cannot transform are abandoned.
+/// "The invocation is retried three times".
 const INVOCATIONS: u32 = 4;
-/// The characters that stay as they are in the path of an object.
+/// The characters that are not encoded in the path of an object.
 const PATH: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'/')
     .remove(b'-')
@@ -47,8 +48,8 @@ const PATH: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'.')
     .remove(b'~');
 
-/// Makes an attempt. Each time slot in which records come has one delivery ([`crate::records`]). It
-/// takes all records that wait, whatever their slots are.
+/// Attempts a delivery. Each time slot in which records arrive has one delivery
+/// ([`crate::records`]). It takes all buffered records, regardless of their slots.
 pub(crate) fn attempt<'a>(cx: &'a Context, attempt: &'a Attempt) -> Delivering<'a> {
     Box::pin(async move {
         match flush(cx, attempt).await {
@@ -63,17 +64,17 @@ pub(crate) fn attempt<'a>(cx: &'a Context, attempt: &'a Attempt) -> Delivering<'
     })
 }
 
-/// The records that this attempt has.
+/// The records that this attempt has leased.
 struct Batch {
     leased: Vec<Leased>,
-    /// Whether more records may wait.
+    /// Whether more records may be waiting.
     is_full: bool,
 }
 
-/// The reason for which records stay in the log.
+/// Why records stay in the log.
 struct Undelivered {
     reason: String,
-    /// Whether it was the function, which has a number of attempts.
+    /// Whether the function failed. It has a limited number of attempts.
     is_of_function: bool,
 }
 
@@ -99,7 +100,7 @@ async fn flush(cx: &Context, attempt: &Attempt) -> Result<Outcome, String> {
     let Batch { leased, is_full } = lease(cx, &buffer, &destination).await?;
     if leased.is_empty() {
         let counts = cx.platform.messages().count(&buffer).await;
-        // A gateway that was lost may still have records.
+        // A gateway that was lost may still hold records.
         return Ok(match counts.is_ok_and(|counts| counts.leased > 0) {
             true => Outcome::Again {
                 after: AFTER_FAILURE,
@@ -152,7 +153,8 @@ async fn lease(cx: &Context, from: &Target, destination: &Destination) -> Result
             is_full = bytes >= size || leased.len() >= OBJECT_MAX_MESSAGES;
         }
     }
-    // Records at their last attempt are a batch of their own. Others are not given up with them.
+    // Records on their last attempt form a separate batch, so that others are not abandoned with
+    // them.
     let is_last = |one: &Leased| one.message.progress.attempts >= INVOCATIONS;
     if leased.iter().any(is_last) {
         let (last, rest): (Vec<_>, Vec<_>) = leased.into_iter().partition(is_last);
@@ -164,8 +166,8 @@ async fn lease(cx: &Context, from: &Target, destination: &Destination) -> Result
     Ok(Batch { leased, is_full })
 }
 
-/// Lets other attempts have the records at once, before all later ones. After a failure they get
-/// them when the lease ends.
+/// Releases the records to other attempts immediately, ahead of all later records. If this fails,
+/// they become available when the lease expires.
 async fn give_back(cx: &Context, leased: &[Leased], counts: bool) {
     let step = Step::Return {
         due: UnixMs(0),
@@ -191,7 +193,8 @@ async fn change(cx: &Context, leased: &[Leased], step: &Step) -> Result<(), Stri
     Ok(())
 }
 
-/// Has the function change records. After the last attempt, they are records that it refused.
+/// Has the function transform records. After the last attempt, they count as rejected by the
+/// function.
 async fn invoke(
     cx: &Context,
     (function, stream): (&str, &str),

@@ -12,9 +12,9 @@ use serde_json::{Map, Value, json};
 use crate::invalid;
 use crate::model::{BufferingHints, ProcessingConfiguration};
 
-/// The kind of the targets that keep records.
+/// The kind of the targets that buffer records.
 const BUFFER: &str = "firehose/buffer";
-/// The members of a destination that Hearth does not carry out, and the value that switches each
+/// The members of a destination that Hearth does not implement, and the value that switches each
 /// off.
 const UNKNOWN: [&str; 2] = [
     "DataFormatConversionConfiguration",
@@ -24,7 +24,7 @@ const UNKNOWN: [&str; 2] = [
 /// A delivery stream.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Stream {
-    /// A stream that is made anew with the same name has another id.
+    /// A stream that is recreated with the same name has a different id.
     pub(crate) id: String,
     pub(crate) created_ms: u64,
     pub(crate) changed_ms: u64,
@@ -38,7 +38,7 @@ impl Stored for Stream {
 }
 
 impl Stream {
-    /// Returns the target that keeps the records of the stream.
+    /// Returns the target that buffers the records of the stream.
     pub(crate) fn buffer(&self, account: &AccountId, name: &str) -> Target {
         Target {
             account: account.clone(),
@@ -48,12 +48,12 @@ impl Stream {
 
     pub(crate) fn read(&self) -> Destination {
         let destination = Value::Object(self.destination.clone());
-        // The members were read when they were stored.
+        // The members were parsed when they were stored.
         serde_json::from_value(destination).unwrap_or_default()
     }
 }
 
-/// The parts of a destination in S3 that deliveries need.
+/// The parts of an S3 destination that deliveries need.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub(crate) struct Destination {
@@ -70,7 +70,7 @@ pub(crate) struct Destination {
 }
 
 impl Destination {
-    /// Returns the longest time for which a record waits for others.
+    /// Returns the maximum time for which a record is buffered.
     pub(crate) fn interval(&self) -> Duration {
         let seconds = self.buffering_hints.interval_in_seconds.unwrap_or(300);
         Duration::from_secs(u64::try_from(seconds).unwrap_or_default())
@@ -88,7 +88,7 @@ impl Destination {
         Some(parameters.collect())
     }
 
-    /// Returns the function that changes records.
+    /// Returns the function that transforms records.
     pub(crate) fn function(&self) -> Option<String> {
         let parameters = self.processor("Lambda")?;
         let named = parameters.into_iter().find(|(name, _)| name == "LambdaArn");
@@ -110,7 +110,7 @@ pub(crate) fn with_defaults(asked: Map<String, Value>) -> Map<String, Value> {
     destination
 }
 
-/// Checks that Hearth can carry a destination out.
+/// Checks that Hearth supports a destination.
 pub(crate) fn check(destination: &Map<String, Value>) -> Result<(), Error> {
     let lacks = |what: &str| Err(invalid(format!("Hearth's Firehose does not have {what}.")));
     let is_on = |member: &&&str| {

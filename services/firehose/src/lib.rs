@@ -1,11 +1,11 @@
-//! Amazon Data Firehose: records that clients send become objects of S3.
+//! Amazon Data Firehose: records that clients send become S3 objects.
 //!
 //! This file is the table of operations.
 //!
 //! - `streams` has the handlers of delivery streams, and `documents` what is stored.
 //! - `records` keeps records in the message log until they are delivered.
-//! - `deliver` makes objects of them. `transform` lets a function change them first, and `names`
-//!   has the rules for the names of objects.
+//! - `deliver` turns them into objects. `transform` lets a function transform them first, and
+//!   `names` has the object naming rules.
 
 mod cloudformation;
 mod deliver;
@@ -60,7 +60,7 @@ pub fn service() -> Service {
         .delivering(deliver::attempt)
 }
 
-/// Returns the ARN of the stream that policies are asked about.
+/// Returns the ARN of the stream that policies are evaluated for.
 fn resources(scope: Scope<'_>, _: &str, members: &Map<String, Value>) -> Vec<String> {
     let name = members.get("DeliveryStreamName").and_then(Value::as_str);
     name.map(|name| arn(scope, name)).into_iter().collect()

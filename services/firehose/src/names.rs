@@ -6,7 +6,7 @@ use time::OffsetDateTime;
 /// The part of a name that AWS adds to a prefix without expressions: `YYYY/MM/dd/HH/`.
 const HOUR: &str = "!{timestamp:yyyy/MM/dd/HH}/";
 
-/// The facts that expressions can name.
+/// The values that expressions can refer to.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Facts<'a> {
     pub(crate) at: OffsetDateTime,
@@ -29,7 +29,7 @@ pub(crate) fn prefix(prefix: &str, error_prefix: &str, facts: Facts<'_>) -> Stri
     }
 }
 
-/// Replaces the expressions `!{namespace:value}`. Unknown ones stay.
+/// Replaces the expressions `!{namespace:value}`. Unknown ones are left as they are.
 fn evaluate(text: &str, facts: Facts<'_>) -> String {
     let mut done = String::new();
     let mut rest = text;
@@ -51,7 +51,7 @@ fn evaluate(text: &str, facts: Facts<'_>) -> String {
     done + rest
 }
 
-/// Writes a time in a pattern of Java's `DateTimeFormatter`. Letters in quotes stay.
+/// Formats a time with a pattern of Java's `DateTimeFormatter`. Quoted letters are literal.
 fn date(pattern: &str, at: OffsetDateTime) -> String {
     let mut text = String::new();
     let mut is_quoted = false;

@@ -1,4 +1,4 @@
-//! Records on their way. The message log keeps them until they are delivered, many in one message.
+//! Buffered records. The message log stores them until they are delivered, many per message.
 
 use std::time::Duration;
 
@@ -19,12 +19,11 @@ use crate::streams::stream;
 
 /// "The maximum size of a record sent to Firehose, before base64-encoding, is 1,000 KiB."
 const RECORD_MAX_BYTES: usize = 1_000 << 10;
-/// The most bytes of a message, which has 1 MiB.
+/// The maximum payload of a message in bytes. A message can hold 1 MiB.
 const MESSAGE_MAX_BYTES: usize = RECORD_MAX_BYTES + (16 << 10);
-/// The shortest time for which records wait for others. AWS, too, needs some seconds.
+/// The minimum time for which records are buffered. AWS also needs a few seconds.
 const WAIT_MIN: Duration = Duration::from_secs(4);
-/// The difference between the clocks of two gateways that does no harm. For short waits it is half
-/// of the wait.
+/// The tolerated clock skew between two gateways. For short waits it is half of the wait.
 const CLOCKS: Duration = Duration::from_secs(5);
 /// "Firehose stores data records for a maximum of 24 hours".
 const KEPT: Duration = Duration::from_hours(24);
@@ -56,7 +55,7 @@ pub(crate) async fn put_batch(
     })
 }
 
-/// Writes records one after the other, each behind its length.
+/// Concatenates records, each prefixed by its length.
 fn pack(records: &[Bytes]) -> Vec<Bytes> {
     let mut packed = vec![BytesMut::new()];
     for record in records {
@@ -82,15 +81,15 @@ pub(crate) fn unpack(mut packed: Bytes) -> Vec<Bytes> {
     records
 }
 
-/// Returns the id of the one delivery for all records that come in a time slot. The slot is shorter
-/// than the wait, so all of its records are stored when the delivery begins.
+/// Returns the id of the one delivery for all records that arrive in a time slot. The slot is
+/// shorter than the wait, so all of its records are stored when the delivery starts.
 fn delivery_id(stream: &Stream, wait: Duration, now_ms: u64) -> String {
     let slot = wait.saturating_sub(CLOCKS).max(wait / 2);
     let number = u128::from(now_ms) / slot.as_millis().max(1);
     format!("{}-{}-{number}", stream.id, stream.version)
 }
 
-/// Stores records, and asks for their delivery. Returns an id for each.
+/// Stores records, and schedules their delivery. Returns an id for each.
 async fn keep(cx: &Context, name: &str, records: Vec<Record>) -> Result<Vec<String>, Error> {
     let stream = stream(cx, name).await?.value;
     let records = records.into_iter().map(|one| one.data.0);
@@ -145,7 +144,7 @@ mod tests {
         assert!(packed.iter().all(|one| one.len() <= 1 << 20));
         let read: Vec<Bytes> = packed.into_iter().flat_map(unpack).collect();
         assert_eq!(read, records);
-        // A broken message gives what it has.
+        // A truncated message yields the bytes that it has.
         assert_eq!(unpack(Bytes::from_static(&[0, 0, 0, 9, 1])), [&[1][..]]);
     }
 }

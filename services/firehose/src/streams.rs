@@ -14,7 +14,7 @@ use crate::model::{
 };
 use crate::{PRINCIPAL, arn, invalid, not_found};
 
-/// The most delivery streams of an account. This is AWS's highest default quota.
+/// The maximum number of delivery streams per account. This is AWS's highest default quota.
 const STREAMS_MAX: u32 = 5_000;
 /// The id of the only destination of a stream.
 const DESTINATION: &str = "destinationId-000000000001";
@@ -26,7 +26,7 @@ fn text<'m>(members: &'m Map<String, Value>, name: &str) -> &'m str {
         .unwrap_or_default()
 }
 
-/// Returns the destination in S3 that a request names. `suffix` is `Configuration` or `Update`.
+/// Returns the S3 destination that a request names. `suffix` is `Configuration` or `Update`.
 fn destination(members: &Map<String, Value>, suffix: &str) -> Result<Map<String, Value>, Error> {
     let mut found = None;
     for (name, value) in members {
@@ -174,7 +174,7 @@ pub(crate) async fn delete(
         plan.delete(&found);
         if cx.commit(plan).await? {
             let buffer = found.value.buffer(cx.account(), &name);
-            // The log deletes records that are left after a day.
+            // The log deletes leftover records after a day.
             drop(cx.platform.messages().purge(&buffer).await);
             return Ok(DeleteDeliveryStreamOutput::default());
         }

@@ -1,5 +1,5 @@
-//! Delivery streams on a platform in memory, with a function and a server of S3 that note what they
-//! get.
+//! Tests of delivery streams on an in-memory platform, with a fake function and S3 server that
+//! record what they receive.
 
 use std::sync::{Arc, Mutex};
 
@@ -19,8 +19,8 @@ const FUNCTION: &str = "arn:aws:lambda:us-east-1:123456789012:function:f";
 /// The objects by their paths, in the order of the writes.
 type Objects = Arc<Mutex<Vec<(String, Bytes)>>>;
 
-/// Returns a service with a function that makes letters large. It drops `drop` and fails for `bad`.
-/// It never answers if the first record is `slow`.
+/// Returns a service with a function that converts letters to uppercase. It drops `drop` and fails
+/// for `bad`. It never responds if the first record is `slow`.
 fn functions() -> Service {
     let any = json!({"shape": "Any"});
     let model = json!({
@@ -110,7 +110,7 @@ impl World {
         self.call("PutRecordBatch", input).unwrap();
     }
 
-    /// Lets time pass, and returns the new objects.
+    /// Advances the clock, and returns the new objects.
     fn after(&self, seconds: u64) -> Vec<(String, Bytes)> {
         self.memory.advance(seconds * 1_000);
         block_on(self.memory.make_deliveries(self.cx.account()));
@@ -134,7 +134,7 @@ fn records_of_an_interval_become_one_object() {
         "{path}"
     );
     assert_eq!(&**body, b"one,two,three");
-    // Nothing is left for the second request's turn.
+    // Nothing is left for the second request's delivery.
     assert_eq!(world.after(60), []);
 }
 
@@ -157,7 +157,7 @@ fn many_small_requests_have_one_delivery() {
     assert_eq!(world.after(600), [], "no record comes again");
 }
 
-/// Returns the settings of a stream whose records a function changes.
+/// Returns the settings of a stream whose records a function transforms.
 fn with_function() -> Value {
     let parameter = json!({"ParameterName": "LambdaArn", "ParameterValue": FUNCTION});
     let processors =
@@ -173,7 +173,7 @@ fn records_are_given_up_if_the_function_never_answers() {
     for _ in 0..3 {
         assert_eq!(world.after(100), []);
     }
-    // This record has attempts of its own.
+    // This record has its own attempt count.
     world.put(&["new"]);
     let objects = world.after(100);
     assert_eq!(objects.len(), 2);

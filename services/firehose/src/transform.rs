@@ -1,4 +1,4 @@
-//! The function that changes records before they are delivered. Source:
+//! The function that transforms records before they are delivered. Source:
 //! <https://docs.aws.amazon.com/firehose/latest/dev/data-transformation.html>.
 
 use std::collections::BTreeMap;
@@ -13,14 +13,15 @@ use hearth_kit::Context;
 use hearth_kit::requests::Invoke;
 use serde_json::{Value, json};
 
-/// The most bytes of records for one invocation, whose request has at most 6 MB in base64.
+/// The maximum bytes of records per invocation, whose request is at most 6 MB in base64.
 const INVOCATION_MAX_BYTES: usize = 3 << 20;
-/// The longest time for the records of an object. It leaves time for the rest of the attempt.
+/// The time limit for transforming the records of an object. It leaves time for the rest of the
+/// attempt.
 const FUNCTION_MAX: Duration = Duration::from_secs(30);
-/// The longest text of an error. Each record that is given up has it.
+/// The maximum length of an error message. Each abandoned record carries it.
 const REASON_MAX_CHARS: usize = 500;
 
-/// A record that the function did not change.
+/// A record that the function did not transform.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Unchanged {
     pub(crate) data: Bytes,
@@ -28,17 +29,17 @@ pub(crate) struct Unchanged {
     pub(crate) reason: String,
 }
 
-/// The records after the function.
+/// The function's output records.
 #[derive(Debug, Default)]
 pub(crate) struct Changed {
     pub(crate) records: Vec<Bytes>,
     pub(crate) failed: Vec<Unchanged>,
 }
 
-/// Has a function change records. The context is that of the stream's role.
+/// Has a function transform records. The context is that of the stream's role.
 ///
 /// # Errors
-/// The function failed, does not exist or did not answer in time.
+/// The function failed, does not exist or did not respond in time.
 pub(crate) async fn transform(
     cx: &Context,
     (function, stream): (&str, &str),
@@ -55,7 +56,7 @@ pub(crate) async fn transform(
     changed.map_err(|reason| reason.chars().take(REASON_MAX_CHARS).collect())
 }
 
-/// Invokes the function with one part of the records after the other.
+/// Invokes the function with one chunk of records at a time.
 async fn change(
     cx: &Context,
     (function, stream): (&str, &str),
@@ -101,7 +102,7 @@ fn event(cx: &Context, stream: &str, records: &[Bytes]) -> Value {
     })
 }
 
-/// Sorts the records by the function's answer.
+/// Classifies the records by the function's response.
 fn read(records: &[Bytes], answer: &Value, changed: &mut Changed) {
     let answers = answer["records"].as_array().into_iter().flatten();
     let answers = answers.filter_map(|one| Some((one["recordId"].as_str()?, one)));

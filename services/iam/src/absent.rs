@@ -1,5 +1,5 @@
-//! IAM features that Hearth's users never have: passwords, devices, certificates, and keys of other
-//! services. Tools ask for each before they delete a user.
+//! IAM features that Hearth's users never have: passwords, devices, certificates, and
+//! service-specific credentials. Tools query each before they delete a user.
 
 use hearth_aws_protocol::ApiError;
 use hearth_core::iam::IamKey;
@@ -18,7 +18,7 @@ pub(super) async fn list(cx: &Context, members: Members, member: &str) -> Result
     Ok(json!({member: [], "IsTruncated": false}))
 }
 
-/// Refuses a key for another service: none of Hearth's has keys of its own.
+/// Rejects creating a service-specific credential: none of Hearth's services has its own.
 pub(super) async fn new_credential(cx: &Context, members: Members) -> Result<Value, ApiError> {
     read(cx, IamKey::User(members.text("UserName"))).await?;
     Err(no_such_entity(format!(
@@ -27,7 +27,7 @@ pub(super) async fn new_credential(cx: &Context, members: Members) -> Result<Val
     )))
 }
 
-/// Answers a request about a key of another service.
+/// Responds to a request about a service-specific credential.
 pub(super) async fn credential(members: Members) -> Result<Value, ApiError> {
     Err(no_such_entity(format!(
         "No such credential {} exists",
@@ -35,7 +35,7 @@ pub(super) async fn credential(members: Members) -> Result<Value, ApiError> {
     )))
 }
 
-/// Answers a request about a password for AWS's console.
+/// Responds to a request about an AWS console password.
 pub(super) async fn login_profile(cx: &Context, members: Members) -> Result<Value, ApiError> {
     let name = user_name(cx, members.optional("UserName"))?;
     read(cx, IamKey::User(name.clone())).await?;

@@ -1,5 +1,4 @@
-//! The changes of IAM entities, as far as they concern one entity alone. `entities` has the rules that
-//! need other entities.
+//! Changes that affect a single IAM entity. `entities` has the rules that involve other entities.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,9 +18,9 @@ use crate::linked;
 /// A change of an entity.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum IamChange {
-    /// Makes an entity.
+    /// Creates an entity.
     Create {
-        /// Kind and name of the entity. The name must be free.
+        /// Kind and name of the entity. The name must be unused.
         key: IamKey,
         /// Path of the entity.
         path: String,
@@ -31,18 +30,18 @@ pub(crate) enum IamChange {
         tags: BTreeMap<String, String>,
         /// The trust policy of a role, or the first version of a policy.
         document: Option<String>,
-        /// Longest session of a role, seconds.
+        /// Maximum session duration of a role, in seconds.
         max_session_s: u32,
-        /// ARN of the permissions boundary of a role or user, which bounds its rights.
+        /// ARN of the permissions boundary of a role or user, which limits its permissions.
         boundary: Option<String>,
     },
-    /// Changes the settings of a role that the request has.
+    /// Updates the role settings that are present in the request.
     UpdateRole {
         /// Name of the role.
         name: String,
         /// Free text.
         description: Option<String>,
-        /// Longest session, seconds.
+        /// Maximum session duration, in seconds.
         max_session_s: Option<u32>,
     },
     /// Sets the trust policy of a role.
@@ -68,7 +67,7 @@ pub(crate) enum IamChange {
         /// Name of the policy.
         policy: String,
     },
-    /// Attaches a policy. An attached policy stays attached.
+    /// Attaches a policy. Attaching it again has no effect.
     Attach {
         /// The identity.
         key: IamKey,
@@ -98,7 +97,7 @@ pub(crate) enum IamChange {
         /// Tags to remove, before the others are set.
         remove: Vec<String>,
     },
-    /// Adds a user to a group. A member stays a member.
+    /// Adds a user to a group. Adding a member again has no effect.
     Join {
         /// The user.
         user: String,
@@ -112,7 +111,7 @@ pub(crate) enum IamChange {
         /// The group.
         group: String,
     },
-    /// Gives a user an access key.
+    /// Creates an access key for a user.
     CreateKey {
         /// The user.
         user: String,
@@ -162,7 +161,7 @@ pub(crate) enum IamChange {
     },
 }
 
-/// Data that a change needs besides its own.
+/// The id and time that a change needs besides its own data.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Stamp<'a> {
     /// A UUID for a new entity.
@@ -196,12 +195,12 @@ impl IamChange {
         }
     }
 
-    /// Whether the owner of a role that is linked to a service may make this change of it.
+    /// Whether the owner of a service-linked role may make this change to it.
     pub(crate) fn is_of_owner(&self) -> bool {
         matches!(self, Self::UpdateRole { .. } | Self::Tag { .. })
     }
 
-    /// Returns the entity that a `Create` makes. `None`: the change is another one.
+    /// Returns the entity that a `Create` creates. `None`: the change is of another kind.
     pub(crate) fn made(&self, stamp: &Stamp<'_>) -> Option<Result<IamEntity>> {
         let Self::Create {
             key,
@@ -257,7 +256,7 @@ impl IamChange {
     }
 }
 
-/// Bytes of a document at most, for each character that counts.
+/// The maximum number of document bytes per counted character.
 const WHITE_MAX: usize = 4;
 
 fn limit(text: String) -> Error {
@@ -280,7 +279,7 @@ fn chars(document: &str) -> usize {
     dark.max(document.len() / WHITE_MAX)
 }
 
-/// Carries out a change of an entity. `Create` does nothing here.
+/// Applies a change to an entity. `Create` does nothing here.
 pub(crate) fn change(entity: &mut IamEntity, change: &IamChange, stamp: &Stamp<'_>) -> Result<()> {
     match change {
         IamChange::Create { .. } => {}

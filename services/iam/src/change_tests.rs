@@ -1,4 +1,4 @@
-//! Tests of the effects of changes on entities, as tables.
+//! Table-driven tests of the effects of changes on entities.
 
 use super::*;
 use hearth_core::iam::{check_arn_of_policy, policy_named};

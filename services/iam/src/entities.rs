@@ -1,5 +1,5 @@
-//! The documents of roles, users, groups and policies, and the rules that need several of them. A
-//! policy or group that is in use has a document for each use, so that it cannot be deleted.
+//! The documents of roles, users, groups and policies, and the rules that involve several of them.
+//! A policy or group that is in use has a document for each use, so that it cannot be deleted.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,7 +17,7 @@ use crate::errors::query_error;
 use crate::page::{Asked, marker};
 use crate::{codes, linked, no_such_entity};
 
-/// The entities that are read at once.
+/// The number of entities read at once.
 const READ: usize = 100;
 
 /// A use of a policy or group by another entity.
@@ -28,7 +28,7 @@ impl Stored for Use {
     const KIND: &'static str = "iam/use";
 }
 
-/// Returns the beginning of the names of an entity's uses. `None`: the entity is never used.
+/// Returns the name prefix of an entity's uses. `None`: the entity is never used.
 fn uses_of(account: &AccountId, entity: &IamEntity) -> Option<String> {
     match entity.kind {
         IamKind::Policy { .. } => Some(format!("{} ", entity.arn(account))),
@@ -93,7 +93,7 @@ async fn find(cx: &Context, key: &IamKey) -> Result<Found<IamEntity>, ApiError> 
     found.ok_or_else(|| not_found(key))
 }
 
-/// Carries out a change, and returns the entity after it.
+/// Applies a change, and returns the updated entity.
 pub(super) async fn change(cx: &Context, change: IamChange) -> Result<IamEntity, ApiError> {
     let (key, id) = (change.key(), cx.uuid());
     for mut plan in cx.attempts() {
@@ -141,7 +141,7 @@ fn create(plan: &mut Plan, key: &IamKey, made: &IamEntity) -> Result<(), ApiErro
     })
 }
 
-/// Requires that the policy or group exists that the change names.
+/// Requires that the policy or group named by the change exists.
 async fn require_used(cx: &Context, change: &IamChange, plan: &mut Plan) -> Result<(), ApiError> {
     let arn = match change {
         IamChange::Attach { arn, .. } => Some(arn),
@@ -153,8 +153,8 @@ async fn require_used(cx: &Context, change: &IamChange, plan: &mut Plan) -> Resu
         }
         _ => None,
     };
-    // AWS has a thousand more policies than Hearth. They are about services that Hearth does not have,
-    // so that they allow nothing here. A boundary that allows nothing would be a trap.
+    // AWS has a thousand more policies than Hearth. They are for services that Hearth does not
+    // have, so they would allow nothing here. A boundary that allows nothing would be a trap.
     let is_attached = matches!(change, IamChange::Attach { .. });
     let is_of_aws = |arn: &&String| {
         is_attached && arn.starts_with("arn:aws:iam::aws:policy/") || aws_managed(arn).is_some()
@@ -188,7 +188,7 @@ fn note_uses(
     })
 }
 
-/// Refuses a role that is linked to a service: AWS alone changes it.
+/// Rejects a service-linked role: only AWS may change it.
 fn check_own(entity: &IamEntity) -> Result<(), ApiError> {
     if !linked::is_linked(entity) {
         return Ok(());
@@ -206,7 +206,7 @@ pub(super) async fn delete(cx: &Context, key: IamKey) -> Result<(), ApiError> {
     delete_checked(cx, key, check).await
 }
 
-/// Deletes an entity that a check lets go.
+/// Deletes an entity if a check allows it.
 pub(super) async fn delete_checked(
     cx: &Context,
     key: IamKey,
@@ -304,7 +304,7 @@ pub(super) async fn users(cx: &Context, used: &str) -> Result<Vec<IamEntity>, Ap
     Ok(entities)
 }
 
-/// Checks the policy document of an identity, and refuses an invalid one.
+/// Checks the policy document of an identity, and rejects an invalid one.
 pub(super) fn check_document(document: &str) -> Result<(), ApiError> {
     let checked = Policy::of_new_identity(document);
     checked.map(drop).map_err(query_error)

@@ -1,4 +1,4 @@
-//! Tests of the rules that need several entities, on the platform in memory.
+//! Tests of the rules that involve several entities, on the in-memory platform.
 
 use hearth_kit::{Memory, run};
 

@@ -5,7 +5,7 @@ use crate::codes;
 use hearth_aws_protocol::ApiError;
 use hearth_core::error::{Error, ErrorCode};
 
-/// Translates an error of the core to AWS's.
+/// Translates a core error to an AWS error.
 pub fn query_error(error: Error) -> ApiError {
     let code = match error.code {
         ErrorCode::AccessDenied => codes::ACCESS_DENIED,
@@ -18,7 +18,7 @@ pub fn query_error(error: Error) -> ApiError {
         ErrorCode::NotImplemented => codes::NOT_IMPLEMENTED,
         ErrorCode::Throttled => codes::THROTTLING,
         ErrorCode::Unavailable => codes::SERVICE_UNAVAILABLE,
-        // These codes belong to functions alone.
+        // These codes apply only to functions.
         ErrorCode::CodeSigningConfigNotFound
         | ErrorCode::CodeStorageExceeded
         | ErrorCode::CodeVerificationFailed

@@ -1,5 +1,5 @@
 //! Access keys: CreateAccessKey, ListAccessKeys, UpdateAccessKey, DeleteAccessKey. The gateway that
-//! makes a secret shows it once. The cluster keeps the secret sealed.
+//! creates a secret returns it once. The cluster stores the secret encrypted.
 
 use crate::change::IamChange;
 use crate::codes;

@@ -1,7 +1,7 @@
 //! AWS Identity and Access Management: roles, users, groups and policies.
 //!
-//! - `entities`: the documents, and the rules that need several of them. `change` has the changes of
-//!   one entity.
+//! - `entities`: the documents, and the rules that involve several of them. `change` has the
+//!   changes of one entity.
 //! - `roles`, `users`, `groups`, `policies`, `keys`, `rights`, `tags`: the handlers, by topic.
 //! - `simulate`: the policy simulator.
 //! - `resource`: the permission for an operation. `hearth_kit::authority` evaluates policies.
@@ -54,7 +54,7 @@ const ABSENT: [(&str, &str); 5] = [
     ("ListVirtualMFADevices", "VirtualMFADevices"),
 ];
 
-/// The keys for secrets of the IAM and STS.
+/// The encryption keys for the secrets of IAM and STS.
 #[derive(Debug)]
 pub struct Vaults {
     /// The vault for secrets of access keys.
@@ -64,7 +64,7 @@ pub struct Vaults {
     pub seams: Seams,
 }
 
-/// Returns the service with its operations and their handlers. The node must have the parts
+/// Returns the service with its operations and their handlers. The node must have the components
 /// [`Vaults`] and [`Directory`].
 pub fn service() -> Service {
     let service = Service::new(&MODEL, |_, _, _| Vec::new())
@@ -193,7 +193,7 @@ fn of_several_kinds(service: Service) -> Service {
         )
 }
 
-/// Returns the answer of a handler that gives its output members by name.
+/// Builds the response of a handler that returns its output members by name.
 fn answer<'a>(work: impl Future<Output = Result<Value, ApiError>> + Send + 'a) -> Running<'a> {
     Box::pin(async move {
         Ok(match work.await? {
@@ -215,7 +215,7 @@ fn vaults(cx: &Context) -> &Vaults {
     cx.part()
 }
 
-/// Returns the purpose for which the secret of an access key is sealed.
+/// Returns the purpose for which the secret of an access key is encrypted.
 pub fn access_key_purpose(account: &AccountId, id: &str) -> String {
     format!("access key\n{}\n{id}", account.as_str())
 }
@@ -244,7 +244,8 @@ impl Members {
     }
 }
 
-/// Converts a number of the model to an unsigned one. The model has refused negative numbers.
+/// Converts a number of the model to an unsigned one. The model has already rejected negative
+/// numbers.
 fn unsigned(value: i32) -> u32 {
     u32::try_from(value).unwrap_or_default()
 }

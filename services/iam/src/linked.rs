@@ -1,6 +1,6 @@
 //! Service-linked roles: CreateServiceLinkedRole, DeleteServiceLinkedRole,
-//! GetServiceLinkedRoleDeletionStatus. AWS gives such a role to one of its services. Templates ask
-//! for them, and Hearth has no use for them.
+//! GetServiceLinkedRoleDeletionStatus. AWS gives such a role to one of its services. Templates
+//! request them, and Hearth has no use for them.
 
 use hearth_aws_protocol::ApiError;
 use hearth_core::iam::{IamEntity, IamKey};
@@ -17,9 +17,9 @@ use crate::{
     GetServiceLinkedRoleDeletionStatusRequest, GetServiceLinkedRoleDeletionStatusResponse,
 };
 
-/// The roles by their services. The file says what its columns are.
+/// The roles by their services. The file documents its columns.
 const ROLES: &str = include_str!("linked.txt");
-/// The beginning of the paths of these roles.
+/// The path prefix of these roles.
 const PATH: &str = "/aws-service-role/";
 const DOMAIN: &str = ".amazonaws.com";
 
@@ -51,7 +51,7 @@ fn name(role: &str, suffix: Option<&str>) -> String {
     format!("AWSServiceRoleFor{role}{}", suffix.unwrap_or_default())
 }
 
-/// Returns the ARN of the role that a request makes, or whose deletion it asks about. Policies name
+/// Returns the ARN of the role that a request creates, or whose deletion it queries. Policies name
 /// this ARN, and the request does not.
 pub(super) fn arn(cx: &Context, members: &Members) -> Option<String> {
     let role = match members.optional("DeletionTaskId") {
@@ -77,13 +77,13 @@ pub(super) fn is_linked(entity: &IamEntity) -> bool {
     matches!(entity.key(), IamKey::Role(_)) && service(&entity.path).is_some()
 }
 
-/// Returns the ARN of the policy that a role with this path has from its creation on.
+/// Returns the ARN of the policy that a role with this path has from its creation.
 pub(crate) fn policy(path: &str) -> Option<String> {
     let policy = linked(service(path)?)?.policy;
     Some(format!("arn:aws:iam::aws:policy{PATH}{policy}"))
 }
 
-/// Refuses the path of a role that a user makes, if it belongs to service-linked roles.
+/// Rejects the path of a user-created role if it is reserved for service-linked roles.
 pub(super) fn check_path(path: &str) -> Result<(), ApiError> {
     match path.starts_with(PATH) {
         true => Err(invalid(format!(
@@ -134,7 +134,7 @@ pub(super) async fn create(
     })
 }
 
-/// Deletes the role at once. On AWS, the service must agree first.
+/// Deletes the role immediately. On AWS, the service must agree first.
 pub(super) async fn delete(
     cx: &Context,
     input: DeleteServiceLinkedRoleRequest,
@@ -153,7 +153,7 @@ pub(super) async fn delete(
     })
 }
 
-/// Answers that a deletion has succeeded: it has before its task had an id.
+/// Reports that a deletion has succeeded: it completed before its task had an id.
 pub(super) async fn deletion_status(
     _: &Context,
     input: GetServiceLinkedRoleDeletionStatusRequest,

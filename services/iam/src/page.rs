@@ -11,7 +11,7 @@ use super::Members;
 
 /// The page that a request asks for.
 pub(super) struct Asked {
-    /// The page has the names after this one. Empty for the first page.
+    /// The page starts after this name. Empty for the first page.
     pub(super) after: String,
     /// The maximum number of items.
     pub(super) size: usize,
@@ -47,8 +47,8 @@ pub(super) fn marker(name: &str) -> String {
 }
 
 impl Asked {
-    /// Sorts a complete list by its names and cuts a page from it. Also returns the marker for the
-    /// rest.
+    /// Sorts a complete list by its names and extracts a page from it. Also returns the marker for
+    /// the rest.
     pub(super) fn cut<T>(
         &self,
         all: impl IntoIterator<Item = (String, T)>,

@@ -27,7 +27,7 @@ use super::page::{Asked, marker, page};
 use super::tags::from_model;
 use super::{no_such_entity, show};
 
-/// The beginning of markers for AWS's policies. These markers are ARNs, and no policy name of an
+/// The prefix of markers for AWS's policies. These markers are ARNs, and no policy name of an
 /// account can be an ARN.
 const ARN: &str = "arn:";
 
@@ -47,7 +47,7 @@ fn not_found(arn: &str) -> ApiError {
     no_such_entity(format!("Policy {arn} was not found."))
 }
 
-/// Returns the numbers of uses of all policies, by ARN.
+/// Returns the usage counts of all policies, by ARN.
 fn used(cx: &Context) -> Result<HashMap<String, (u32, u32)>, ApiError> {
     let directory = directory(cx);
     if !directory.is_complete() {
@@ -105,7 +105,7 @@ pub(super) async fn get(
     let (policy, used) = find(cx, &arn).await?;
     Ok(GetPolicyResponse {
         policy: Some(Policy {
-            // This answer has an empty list if there are no tags, unlike other answers.
+            // This response has an empty list if there are no tags, unlike other responses.
             tags: Some(show::tags(&policy.tags).unwrap_or_default()),
             ..show::policy(arn, &policy, used)
         }),

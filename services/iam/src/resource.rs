@@ -1,5 +1,5 @@
-//! The check that a caller may carry out an operation of IAM. It needs the operation's resource and
-//! the request's condition keys.
+//! The check that a caller may perform an IAM operation. It needs the operation's resource and the
+//! request's condition keys.
 
 use std::sync::Arc;
 
@@ -78,8 +78,8 @@ fn check(cx: &Context, operation: &Operation, members: &Members) -> Result<(), A
 }
 
 /// Returns the record of the request's resource, if it exists. A policy may deny the request by the
-/// resource's path or tags. So a gateway that has just started decides nothing before it knows all
-/// records.
+/// resource's path or tags. So a gateway that has just started authorizes nothing until it knows
+/// all records.
 fn record(
     directory: &Directory,
     caller: &Caller,
@@ -97,8 +97,8 @@ fn record(
     Ok(record)
 }
 
-/// Returns the tagging action that a creation with tags needs beside its own action. A caller
-/// without the right to tag must not choose tags that give others more rights.
+/// Returns the tagging action that a create request with tags needs besides its own action. A
+/// caller without permission to tag must not choose tags that give others more permissions.
 fn tagging(operation: &str, members: &Members) -> Option<&'static str> {
     let action = match operation {
         "CreatePolicy" => "iam:TagPolicy",
@@ -109,7 +109,7 @@ fn tagging(operation: &str, members: &Members) -> Option<&'static str> {
     members.list("Tags").next().map(|_| action)
 }
 
-/// Returns the condition keys beside those of the caller. They describe the request, and the role,
+/// Returns the condition keys besides those of the caller. They describe the request, and the role,
 /// user, group or policy that it names.
 fn facts(operation: &str, members: &Members, known: Option<&IamEntity>) -> Facts {
     let mut facts = Facts::default();
@@ -133,7 +133,7 @@ fn facts(operation: &str, members: &Members, known: Option<&IamEntity>) -> Facts
 }
 
 /// Returns the key of the operation's role, group or user. An operation that names both a user and
-/// a group is about the group.
+/// a group applies to the group.
 fn about(operation: &Operation, caller: &Caller, members: &Members) -> Option<IamKey> {
     let role = members.optional("RoleName").map(IamKey::Role);
     let named = role

@@ -1,5 +1,5 @@
 //! The policies of roles, users and groups: inline policies, attached policies and boundaries. Each
-//! handler serves all three kinds. Their operations differ in the name of one member.
+//! handler handles all three kinds. Their operations differ in the name of one member.
 
 use crate::change::IamChange;
 use hearth_aws_protocol::ApiError;

@@ -44,7 +44,7 @@ pub(super) async fn create(
     let role = change(cx, create).await?;
     Ok(CreateRoleResponse {
         role: Some(Role {
-            // This answer names the duration only if the request does.
+            // This response includes the duration only if the request does.
             max_session_duration: input.max_session_duration,
             ..show::role(cx.account(), &role)
         }),
@@ -128,8 +128,8 @@ pub(super) async fn delete(cx: &Context, input: DeleteRoleRequest) -> Result<(),
     Ok(())
 }
 
-/// Answers that a role has no instance profiles, since Hearth gives roles to no machines. Tools ask
-/// before they delete a role.
+/// Responds that a role has no instance profiles, since Hearth does not assign roles to machines.
+/// Tools query this before they delete a role.
 pub(super) async fn instance_profiles(
     cx: &Context,
     input: ListInstanceProfilesForRoleRequest,

@@ -1,4 +1,4 @@
-//! Entities in the form of IAM's answers.
+//! Converts entities to IAM's response format.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,7 @@ const UNRESERVED: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'.')
     .remove(b'~');
 
-/// Returns a policy document in the encoding of answers.
+/// Encodes a policy document for responses.
 pub(super) fn document(text: &str) -> String {
     utf8_percent_encode(text, UNRESERVED).to_string()
 }
@@ -92,7 +92,7 @@ pub(super) fn group(account: &AccountId, entity: &IamEntity) -> Group {
     }
 }
 
-/// Returns a policy, with the numbers of its uses as an attached policy and as a boundary.
+/// Returns a policy, with its usage counts as an attached policy and as a boundary.
 pub(super) fn policy(arn: String, entity: &IamEntity, (attached, boundary): (u32, u32)) -> Policy {
     let (default, updated) = match &entity.kind {
         IamKind::Policy {

@@ -18,8 +18,8 @@ use crate::{
     resource,
 };
 
-/// The work of one request, as the bytes of its policies times those of the values that they are
-/// compared with. A page ends early when it is used up.
+/// The work budget of one request: the bytes of its policies times the bytes of the values that
+/// they are compared with. A page ends early when it is used up.
 const WORK_MAX: usize = 200_000_000;
 
 /// A policy with the id and the type that results show for it.

@@ -14,8 +14,8 @@ use super::Members;
 use super::entities::{change, read};
 use super::policies::{find, own_key};
 
-/// Returns the tags of an input. A key that occurs twice is refused; upper and lower case count as
-/// equal.
+/// Returns the tags of an input. A key that occurs twice is rejected; keys are compared
+/// case-insensitively.
 pub(super) fn from_model(tags: Option<Vec<Tag>>) -> Result<BTreeMap<String, String>, ApiError> {
     distinct(tags.into_iter().flatten().map(Into::into))
 }

@@ -1,5 +1,5 @@
-//! The check that a caller may use a key. The key's policy decides first: it allows principals
-//! itself, or it leaves the decision to the policies of an account. Grants allow single principals.
+//! Checks that a caller may use a key. The key policy is evaluated first: it either allows
+//! principals itself or delegates to an account's policies. Grants allow individual principals.
 
 use std::sync::Arc;
 
@@ -52,7 +52,7 @@ pub(crate) struct Needed {
     pub(crate) pairs: Pairs,
     /// The grant that the request retires. Otherwise it is empty.
     pub(crate) grant_id: String,
-    /// The operations and the constraints of the grant that the request makes.
+    /// The operations and the constraints of the grant that the request creates.
     pub(crate) made: (Vec<String>, GrantConstraints),
 }
 
@@ -93,8 +93,8 @@ fn read<T: DeserializeOwned + Default>(members: &Members, name: &str) -> T {
         .unwrap_or_default()
 }
 
-/// Returns a key that a member names. The owner of an account may use all its keys, so that these
-/// need not be found. A missing member is refused later.
+/// Returns a key that a member names. The owner of an account may use all its keys, so these need
+/// not be looked up. A missing member is rejected later.
 async fn named(cx: &Context, name: Option<&str>) -> Result<Option<Address>, Error> {
     let Some(name) = name else {
         return Ok(None);
@@ -156,7 +156,7 @@ async fn needed(
             need("ReEncryptTo", to, "DestinationEncryptionContext");
         }
         "CreateAlias" | "UpdateAlias" | "DeleteAlias" => {
-            // A name without the beginning of aliases is refused later.
+            // A name without the alias prefix is rejected later.
             let alias = text(members, "AliasName").filter(|name| name.starts_with(ALIAS));
             if operation != "CreateAlias" {
                 need(operation, named(cx, alias).await?, "");
@@ -258,7 +258,8 @@ async fn ask(cx: &Context, needed: &Needed) -> Result<(), Error> {
         };
         cx.permissions.ask(&question)?;
         // "No AWS principal has any permissions to a KMS key unless that permission is explicitly
-        // allowed in a key policy, IAM policy, or grant." A policy of IAM needs the key policy.
+        // allowed in a key policy, IAM policy, or grant." An IAM policy applies only if the key
+        // policy allows it.
         if cx.permissions.is_let(&question) {
             return Ok(());
         }

@@ -9,9 +9,9 @@ use crate::aliases;
 use crate::documents::{Key, State};
 use crate::model::codes;
 
-/// The beginning of the names of aliases.
+/// The prefix of alias names.
 pub(crate) const ALIAS: &str = "alias/";
-/// The beginning of the ids of multi-Region keys.
+/// The prefix of the ids of multi-Region keys.
 pub(crate) const MULTI_REGION: &str = "mrk-";
 
 /// A key that a request names.
@@ -28,7 +28,7 @@ pub(crate) fn not_found(text: impl Into<String>) -> Error {
     Error::new(codes::NOT_FOUND, text)
 }
 
-/// Whether a text is a key id: a UUID, or `mrk-` and 32 hexadecimal digits.
+/// Whether a string is a key id: a UUID, or `mrk-` and 32 hexadecimal digits.
 fn is_id(text: &str) -> bool {
     let is_hex = |part: &str| part.bytes().all(|byte| byte.is_ascii_hexdigit());
     if let Some(rest) = text.strip_prefix(MULTI_REGION) {
@@ -82,13 +82,14 @@ impl Address {
         Ok(Self::new(home, name.to_owned()))
     }
 
-    /// Returns the address of a key by its id.
+    /// Returns a reference to a key by its id.
     pub(crate) fn new(home: Context, id: String) -> Self {
         let alias = None;
         Self { home, id, alias }
     }
 
-    /// Finds a key of the caller's own account. The operation is not for keys of other accounts.
+    /// Finds a key of the caller's own account. The operation does not support keys of other
+    /// accounts.
     pub(crate) async fn of_own(cx: &Context, text: &str) -> Result<Self, Error> {
         let address = Self::of(cx, text).await?;
         match address.home.account() == cx.account() {
@@ -116,8 +117,8 @@ impl Address {
         found.ok_or_else(|| self.missing())
     }
 
-    /// Changes the key, if its state is `Enabled` or one of `states`. `change` runs again if
-    /// another writer was faster.
+    /// Changes the key, if its state is `Enabled` or one of `states`. `change` runs again after a
+    /// write conflict.
     pub(crate) async fn change<R: Send>(
         &self,
         states: &[State],

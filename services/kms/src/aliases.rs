@@ -1,4 +1,4 @@
-//! Aliases: other names of keys. Those of AWS's services exist from their first use.
+//! Aliases: alternative names for keys. The aliases of AWS services are created on first use.
 
 use std::collections::BTreeMap;
 
@@ -14,9 +14,9 @@ use crate::model::{
 use crate::pages::{self, LIST};
 use crate::{invalid, managed};
 
-/// Aliases of an account. This limit is Hearth's own; AWS has one of 50 for each key.
+/// The maximum number of aliases per account. This limit is Hearth's own; AWS's is 50 per key.
 const ALIASES_MAX: u32 = 10_000;
-/// The refusal of names that belong to AWS's services. The model lacks the code.
+/// The error code for names reserved for AWS services. The model lacks it.
 const NOT_AUTHORIZED: ErrorCode = ErrorCode::new("NotAuthorizedException", 400);
 
 fn missing(home: &Context, name: &str) -> Error {
@@ -24,8 +24,8 @@ fn missing(home: &Context, name: &str) -> Error {
     not_found(format!("Alias {arn} is not found."))
 }
 
-/// Returns the id of an alias's key. The keys of AWS's services are made for callers of the same
-/// account alone, since this comes before the check of permissions.
+/// Returns the id of an alias's key. Keys of AWS services are created only for callers from the
+/// same account, because this runs before the permission check.
 pub(crate) async fn target(cx: &Context, home: &Context, name: &str) -> Result<String, Error> {
     if let Some(alias) = home.watched::<Alias>(name) {
         return Ok(alias.key_id.clone());
@@ -40,7 +40,7 @@ pub(crate) async fn target(cx: &Context, home: &Context, name: &str) -> Result<S
     }
 }
 
-/// Checks the name of an alias that a user makes, changes or deletes.
+/// Checks the name of an alias that a user creates, updates or deletes.
 fn check_name(name: &str) -> Result<(), Error> {
     let Some(rest) = name.strip_prefix(ALIAS) else {
         return Err(invalid(
@@ -59,7 +59,7 @@ fn check_name(name: &str) -> Result<(), Error> {
     }
 }
 
-/// Finds the key that an alias is to have.
+/// Finds the key that an alias should point to.
 async fn new_target(cx: &Context, key_id: &str) -> Result<(Address, Found<Key>), Error> {
     let address = Address::of_own(cx, key_id).await?;
     if address.alias.is_some() {
@@ -89,7 +89,7 @@ pub(crate) async fn create_alias(cx: &Context, input: CreateAliasRequest) -> Res
             updated_ms: now_ms,
         };
         plan.fewer::<Alias>("", ALIASES_MAX, too_many());
-        // The key is not deleted meanwhile.
+        // Ensures that the key is not deleted concurrently.
         plan.unchanged(&key);
         plan.create(New {
             name: &name,
@@ -109,8 +109,8 @@ fn too_many() -> Error {
     Error::new(codes::LIMIT_EXCEEDED, text)
 }
 
-/// Gives an alias another key. "The current and new KMS key must be the same type, and they must
-/// have the same key usage."
+/// Points an alias to another key. "The current and new KMS key must be the same type, and they
+/// must have the same key usage."
 pub(crate) async fn update_alias(cx: &Context, input: UpdateAliasRequest) -> Result<(), Error> {
     let name = input.alias_name;
     check_name(&name)?;

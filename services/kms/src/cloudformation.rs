@@ -53,7 +53,7 @@ async fn create_alias(job: &Job<'_>) -> Result<Physical, Failure> {
     Ok(physical(name, Value::Null, Value::Null))
 }
 
-/// Returns the tags in the form of KMS, or null without tags.
+/// Returns the tags in KMS's format, or null if there are none.
 fn tags(job: &Job<'_>) -> Value {
     let tags = job.tags().into_iter();
     let tags = tags.map(|(key, value)| json!({ "TagKey": key, "TagValue": value }));
@@ -87,8 +87,8 @@ async fn create_key(job: &Job<'_>) -> Result<Physical, Failure> {
     Ok(made)
 }
 
-/// Sets the rotation of a key, and whether it is enabled. Only an enabled key takes a rotation, so
-/// a disabled one is enabled for that time.
+/// Sets a key's rotation and whether it is enabled. Rotation can be set only on an enabled key, so
+/// a disabled one is enabled temporarily.
 async fn set_states(job: &Job<'_>, id: &str) -> Result<(), Failure> {
     let is = |name: &str, value: &str| job.text(name).is_some_and(|text| text == value);
     let of = json!({ "KeyId": id });
@@ -109,7 +109,7 @@ async fn set_states(job: &Job<'_>, id: &str) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Changes a key. No change replaces it, because data would be lost with it.
+/// Updates a key. No change replaces it, because data would be lost with it.
 async fn update_key(job: &Job<'_>) -> Result<Physical, Failure> {
     let id = job.id();
     if job.changed.contains("Description") {
@@ -131,8 +131,8 @@ async fn update_key(job: &Job<'_>) -> Result<Physical, Failure> {
     Ok(job.before.cloned().unwrap_or_default())
 }
 
-/// Schedules the deletion of a key. One that waits for its deletion already is no failure. The job
-/// of a deletion has no properties, but the attributes have those of the last change.
+/// Schedules the deletion of a key. A key that is already pending deletion is not an error. A
+/// delete job has no properties, but the attributes hold those of the last update.
 async fn delete_key(job: &Job<'_>) -> Result<(), Failure> {
     let attributes = job.before.map(|before| &before.attributes);
     let days = attributes.and_then(|known| known.get("PendingWindowInDays"));
@@ -149,7 +149,7 @@ async fn complete(cx: &Context, properties: &mut Map<String, Value>) -> Result<(
     let policy = call(cx, SERVICE, "GetKeyPolicy", of.clone()).await?;
     let policy = document(&member(&policy, "Policy"));
     properties.insert("KeyPolicy".to_owned(), policy);
-    // Other keys than symmetric ones have no rotation.
+    // Only symmetric keys have rotation.
     if let Ok(status) = call(cx, SERVICE, "GetKeyRotationStatus", of.clone()).await {
         let is_enabled = status.get("KeyRotationEnabled").cloned();
         properties.insert(

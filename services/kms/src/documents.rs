@@ -22,12 +22,12 @@ pub(crate) struct Key {
     /// Whether clients import the key material.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_external: bool,
-    /// Whether the key is that of a service, with an alias such as `alias/aws/ssm`.
+    /// Whether the key belongs to a service, with an alias such as `alias/aws/ssm`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_managed: bool,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_disabled: bool,
-    /// The end of the waiting period of a key that is to be deleted.
+    /// The end of the waiting period of a key that is pending deletion.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) deletion_ms: Option<u64>,
     /// The policy as the user wrote it.
@@ -51,10 +51,10 @@ pub(crate) struct Rotation {
     /// Days between two rotations.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) period_days: Option<i32>,
-    /// The time of the next rotation. `None`: the key is not rotated by the clock.
+    /// The time of the next rotation. `None`: the key is not rotated automatically.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) next_ms: Option<u64>,
-    /// The number of rotations on demand.
+    /// The number of on-demand rotations.
     #[serde(default)]
     pub(crate) on_demand: u32,
 }
@@ -73,7 +73,7 @@ pub(crate) enum Role {
 /// Key material without its secret bytes.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Material {
-    /// 64 hexadecimal digits, which follow from the key's id and the secret bytes.
+    /// 64 hexadecimal digits, derived from the key's id and the secret bytes.
     pub(crate) id: String,
     pub(crate) role: Role,
     /// Whether imported material was deleted.
@@ -93,7 +93,7 @@ pub(crate) struct Material {
 }
 
 impl Material {
-    /// Makes material that is in use from now on.
+    /// Creates material that is current from now on.
     pub(crate) fn current(id: String) -> Self {
         Self {
             id,
@@ -144,8 +144,8 @@ impl Key {
         self.materials.iter().find(|one| one.role == Role::Current)
     }
 
-    /// Forgets imported material. That of the next rotation "is not permanently associated with the
-    /// KMS key", so another one can take its place. Other material must be imported again.
+    /// Deletes imported material. Material pending rotation "is not permanently associated with the
+    /// KMS key", so other material can replace it. Any other material must be imported again.
     pub(crate) fn forget(&mut self, id: &str) {
         self.materials
             .retain(|one| one.id != id || one.role != Role::Pending);
@@ -155,7 +155,7 @@ impl Key {
     }
 
     /// Returns the state at a time. A key with imported material needs all of it, except for the
-    /// material that waits for the next rotation.
+    /// material that is pending rotation.
     pub(crate) fn state(&self, now_ms: u64) -> State {
         let mut used = self.materials.iter();
         let is_whole = used.all(|one| one.role == Role::Pending || one.is_there(now_ms));
@@ -170,7 +170,7 @@ impl Key {
         }
     }
 
-    /// Refuses the use of a key in another state than `Enabled` or one of `others`.
+    /// Rejects the use of a key unless its state is `Enabled` or one of `others`.
     pub(crate) fn check_state(
         &self,
         arn: &str,
@@ -191,7 +191,7 @@ impl Key {
     }
 }
 
-/// The secret bytes of a key, by the id of their material. `Debug` shows lengths alone.
+/// The secret bytes of a key, by the id of their material. `Debug` shows only lengths.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(transparent)]
 pub(crate) struct Secrets(pub(crate) BTreeMap<String, Blob>);
@@ -202,7 +202,7 @@ impl Secrets {
         let Some(text) = &found.secret else {
             return Ok(Self::default());
         };
-        // The error of the parser may have a part of the text.
+        // The parser's error may contain part of the secret text.
         hearth_core::json::from_str(text).map_err(|_| broken("The key material cannot be read."))
     }
 
@@ -217,12 +217,12 @@ impl Secrets {
     }
 }
 
-/// Returns a failure of the service itself.
+/// Returns an internal error.
 pub(crate) fn broken(text: &str) -> Error {
     Error::new(codes::KMS_INTERNAL, text)
 }
 
-/// A key as the check of permissions needs it.
+/// The view of a key that permission checks need.
 #[derive(Clone, Debug)]
 pub(crate) struct KeyView {
     pub(crate) key: Key,
@@ -268,7 +268,7 @@ impl Watched for Alias {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Grant {
     pub(crate) created_ms: u64,
-    /// The account that made the grant.
+    /// The account that created the grant.
     pub(crate) issuer: String,
     pub(crate) terms: Terms,
 }

@@ -97,7 +97,7 @@ fn data_key_len(spec: Option<&str>, bytes: Option<i32>) -> Result<usize, Error> 
     match (spec, bytes) {
         (Some("AES_128"), None) => Ok(16),
         (Some(_), None) => Ok(32),
-        // The model keeps the number between 1 and 1,024.
+        // The model constrains the number to between 1 and 1,024.
         (None, Some(bytes)) => Ok(usize::try_from(bytes).unwrap_or_default()),
         _ => Err(invalid(
             "Please specify either number of bytes or key spec.",
@@ -105,7 +105,7 @@ fn data_key_len(spec: Option<&str>, bytes: Option<i32>) -> Result<usize, Error> 
     }
 }
 
-/// Makes a data key and returns it with its encrypted form. AWS's recorded answers have no
+/// Generates a data key and returns it with its encrypted form. AWS's recorded responses have no
 /// `KeyMaterialId`.
 pub(crate) async fn generate_data_key(
     cx: &Context,
@@ -152,7 +152,7 @@ struct DataKeyPair {
     ciphertext: Blob,
 }
 
-/// Makes a pair of data keys, and encrypts the private one.
+/// Generates a data key pair, and encrypts the private key.
 async fn data_key_pair(
     cx: &Context,
     key: Usable,
@@ -223,7 +223,7 @@ pub(crate) async fn generate_random(
     }
     let length = input.number_of_bytes;
     let length = length.ok_or_else(|| invalid("NumberOfBytes is required."))?;
-    // The model keeps the number between 1 and 1,024.
+    // The model constrains the number to between 1 and 1,024.
     let length = usize::try_from(length).unwrap_or_default();
     Ok(GenerateRandomResponse {
         plaintext: Some(material::random(cx, length).into()),

@@ -1,5 +1,5 @@
-//! Grants: permissions for single principals, which need no change of policies. They hold at once,
-//! so no request needs the token of a grant.
+//! Grants: permissions for individual principals that need no policy change. They take effect
+//! immediately, so no request needs a grant token.
 
 use std::collections::BTreeMap;
 
@@ -21,9 +21,9 @@ use crate::pages::{self, SHORT_LIST};
 use crate::sealed::Pairs;
 use crate::usable::check_dry_run;
 
-/// "Grants per KMS key: 50,000". Hearth has fewer, since each one is in the replicated state.
+/// "Grants per KMS key: 50,000". Hearth allows fewer, since each one is in the replicated state.
 const GRANTS_MAX: u32 = 1_000;
-/// The operations with an encryption context. The constraints on it hold for these alone.
+/// The operations with an encryption context. Constraints on it apply only to these.
 const WITH_CONTEXT: [&str; 8] = [
     "Decrypt",
     "Encrypt",
@@ -39,7 +39,7 @@ fn document(key_id: &str, grant_id: &str) -> String {
     format!("{key_id}/{grant_id}")
 }
 
-/// Returns the token of a grant. It names the key and the grant, and is no secret.
+/// Returns the token of a grant. It names the key and the grant, and is not secret.
 fn token(address: &Address, grant_id: &str) -> String {
     let text = format!("{}/{grant_id}", address.arn());
     URL_SAFE_NO_PAD.encode(text)
@@ -74,8 +74,8 @@ fn terms(input: CreateGrantRequest) -> Result<Terms, Error> {
     })
 }
 
-/// Returns the id of a new grant. That of a grant with a name follows from its terms, so that a
-/// repeated request finds the grant of the first one.
+/// Returns the id of a new grant. A named grant's id is derived from its terms, so that a repeated
+/// request finds the grant that the first one created.
 fn new_id(cx: &Context, key_id: &str, terms: &Terms) -> Result<String, Error> {
     if terms.name.is_none() {
         return Ok(format!("{}{}", cx.uuid(), cx.uuid()).replace('-', ""));
@@ -85,7 +85,7 @@ fn new_id(cx: &Context, key_id: &str, terms: &Terms) -> Result<String, Error> {
     Ok(hex::encode(digest(&SHA256, &text)))
 }
 
-/// Makes a grant. A request with the name and the terms of a grant that exists returns that one.
+/// Creates a grant. A request with the name and terms of an existing grant returns that grant.
 pub(crate) async fn create_grant(
     cx: &Context,
     input: CreateGrantRequest,
@@ -129,7 +129,7 @@ pub(crate) async fn create_grant(
     Err(too_many_writers())
 }
 
-/// Returns a grant as lists show it.
+/// Returns a grant in the list format.
 fn entry(home: &Context, found: Found<Grant>) -> GrantListEntry {
     let (key_id, grant_id) = found.name.split_once('/').unwrap_or_default();
     let grant = found.value;
@@ -254,7 +254,7 @@ pub(crate) async fn retire_grant(cx: &Context, input: RetireGrantRequest) -> Res
     end(&address, &grant_id, input.dry_run).await
 }
 
-/// Whether the constraints of a grant hold for an encryption context.
+/// Whether an encryption context satisfies a grant's constraints.
 fn holds(limits: &GrantConstraints, context: &Pairs) -> bool {
     let mut subset = limits.encryption_context_subset.iter().flatten();
     let whole = limits.encryption_context_equals.as_ref();
@@ -262,9 +262,9 @@ fn holds(limits: &GrantConstraints, context: &Pairs) -> bool {
         && whole.is_none_or(|pairs| pairs == context)
 }
 
-/// Whether the permission of a grant is enough to make another one. "The grantee principal can only
-/// create grants that allow some or all of the operations in the parent grant." The constraints
-/// "must be at least as strict".
+/// Whether the permission of a grant is enough to create another grant. "The grantee principal can
+/// only create grants that allow some or all of the operations in the parent grant." The
+/// constraints "must be at least as strict".
 fn is_within(parent: &Terms, (operations, limits): &(Vec<String>, GrantConstraints)) -> bool {
     let (whole, none) = (limits.encryption_context_equals.as_ref(), Pairs::new());
     let pairs = whole.or(limits.encryption_context_subset.as_ref());
@@ -278,8 +278,8 @@ fn is_within(parent: &Terms, (operations, limits): &(Vec<String>, GrantConstrain
         && parent.constraints.as_ref().is_none_or(is_strict)
 }
 
-/// Returns a key's policy with a statement for each grant that allows an operation. So a denial of
-/// any policy outweighs the grants.
+/// Returns a key's policy with a statement for each grant that allows an operation. So an explicit
+/// deny in any policy overrides the grants.
 pub(crate) async fn with_grants(needed: &Needed, policy: &Policy) -> Result<Policy, Error> {
     let operation = needed.action;
     let mut policy = policy.clone();

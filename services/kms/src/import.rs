@@ -1,7 +1,7 @@
-//! Imported key material. A client wraps it with a public key that was made for this import.
+//! Imported key material. A client wraps it with a public key that was generated for this import.
 //!
-//! The import token has the private key of that pair, sealed with a secret of the KMS key. So an
-//! import that never comes leaves nothing behind.
+//! The import token contains the private key of that pair, encrypted with a secret of the KMS key.
+//! So an import that never happens leaves nothing behind.
 
 use hearth_aws_protocol::types::{Blob, Timestamp};
 use hearth_kit::{Context, Error, Found, timestamp};
@@ -18,7 +18,7 @@ use crate::rotation::{YEAR_DAYS, after_days};
 use crate::specs::{Kind, Spec};
 use crate::{invalid, material, pairs, sealed, states, unsupported};
 
-/// The name of the secret that seals import tokens, beside those of the key material.
+/// The name of the secret that encrypts import tokens, stored alongside those of the key material.
 pub(crate) const IMPORT_SECRET: &str = "import";
 /// The states in which material can be imported.
 const STATES: [State; 2] = [State::Disabled, State::PendingImport];
@@ -98,7 +98,7 @@ fn unwrap(found: &Found<Key>, now_ms: u64, input: &Import<'_>) -> Result<Vec<u8>
     opened.map_err(|_| Error::new(codes::INVALID_CIPHERTEXT, ""))
 }
 
-/// An import as the change of a key needs it.
+/// The parameters of an import that the key update needs.
 struct Import<'a> {
     token: &'a [u8],
     wrapped: &'a [u8],
@@ -137,7 +137,7 @@ fn expiry(
     }
 }
 
-/// Returns the place of imported material among the key's, and makes one for new material.
+/// Returns the index of imported material in the key's list, adding an entry for new material.
 fn place(address: &Address, key: &mut Key, id: &str, is_new: Option<bool>) -> Result<usize, Error> {
     let wrong = || Error::new(codes::INCORRECT_KEY_MATERIAL, "");
     let known = key.materials.iter().position(|one| one.id == id);
@@ -168,7 +168,7 @@ fn place(address: &Address, key: &mut Key, id: &str, is_new: Option<bool>) -> Re
     Ok(key.materials.len() - 1)
 }
 
-/// Gives a key the material of an import. Returns the id of the material.
+/// Adds imported material to a key. Returns the id of the material.
 fn import(
     address: &Address,
     found: &mut Found<Key>,

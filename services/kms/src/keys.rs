@@ -1,4 +1,4 @@
-//! The making of keys, and their facts.
+//! Key creation and metadata.
 
 use std::collections::BTreeMap;
 
@@ -18,10 +18,11 @@ use crate::specs::{AGREE, ENCRYPT, MAC, SIGN, SYMMETRIC, Spec};
 use crate::states::TAGS;
 use crate::{invalid, material, policies, unsupported};
 
-/// Keys of an account. The limit is Hearth's own, since each key is in the replicated state.
+/// The maximum number of keys per account. The limit is Hearth's own, since each key is in the
+/// replicated state.
 const KEYS_MAX: u32 = 10_000;
 
-/// The choices that a new key is made with.
+/// The parameters of a new key.
 pub(crate) struct Design<'a> {
     pub(crate) spec: Spec,
     pub(crate) usage: &'a str,
@@ -30,7 +31,7 @@ pub(crate) struct Design<'a> {
 }
 
 impl Design<'_> {
-    /// Makes the document of a key.
+    /// Builds the document of a key.
     pub(crate) async fn make(self, cx: &Context, id: &str) -> Result<Found<Key>, Error> {
         let mut secrets = Secrets::default();
         let (mut materials, mut public) = (Vec::new(), None);
@@ -206,7 +207,7 @@ pub(crate) fn algorithms(key: &Key, usage: &str) -> Option<Vec<String>> {
     Some(algorithms.iter().map(|&name| name.to_owned()).collect())
 }
 
-/// Returns the facts about a key.
+/// Returns a key's metadata.
 fn metadata(address: &Address, key: &Key) -> KeyMetadata {
     let now_ms = address.home.platform.unix_ms();
     let state = key.state(now_ms);

@@ -1,4 +1,4 @@
-//! AWS Key Management Service: keys whose material never leaves the cluster in clear.
+//! AWS Key Management Service: keys whose material never leaves the cluster unencrypted.
 //!
 //! - `specs` is the table of key specs. `pairs` and `sealed` have the cryptography, and `documents`
 //!   the stored types.
@@ -106,12 +106,12 @@ pub fn service() -> Service {
         .lacking("a cluster has one region", &["ReplicateKey"])
 }
 
-/// Returns the refusal of an input.
+/// Returns the error for invalid input.
 fn invalid(text: impl Into<String>) -> Error {
     Error::new(codes::VALIDATION, text)
 }
 
-/// Returns the refusal of something that Hearth or the key does not have.
+/// Returns the error for something that Hearth or the key does not support.
 fn unsupported(text: impl Into<String>) -> Error {
     Error::new(codes::UNSUPPORTED_OPERATION, text)
 }

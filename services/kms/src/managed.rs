@@ -1,4 +1,4 @@
-//! The keys of AWS's services. Each has an alias such as `alias/aws/ssm`, and exists from the first
+//! The keys of AWS's services. Each has an alias such as `alias/aws/ssm`, and is created on first
 //! use of that alias.
 
 use std::collections::BTreeMap;
@@ -41,7 +41,8 @@ pub(crate) fn service(alias: &str) -> Option<&'static str> {
     SERVICES.into_iter().find(|service| *service == name)
 }
 
-/// Returns AWS's policy for such a key: the service uses it for callers, who see its facts alone.
+/// Returns AWS's policy for such a key: the service uses it for callers, who can only see its
+/// metadata.
 fn policy(cx: &Context, service: &str) -> String {
     let (region, account) = (&cx.region, cx.account().as_str());
     let allow = |sid: &str, principal: &str, actions: &[&str]| {
@@ -74,10 +75,10 @@ fn policy(cx: &Context, service: &str) -> String {
     serde_json::json!({"Version": "2012-10-17", "Id": id, "Statement": statements}).to_string()
 }
 
-/// Makes the key of a service with its alias, and returns the key's id.
+/// Creates the key of a service with its alias, and returns the key's id.
 pub(crate) async fn create(home: &Context, service: &str) -> Result<String, Error> {
     let name = format!("{PREFIX}{service}");
-    // The key stays, even if the work that first used it is undone.
+    // The key is kept even if the operation that first used it is rolled back.
     let home = &Context {
         journal: None,
         ..home.clone()

@@ -12,12 +12,13 @@ use crate::model::codes;
 use crate::pairs::{self, Pair};
 use crate::specs::Kind;
 
-/// Bytes of a symmetric key that encrypts.
+/// The length of a symmetric encryption key, in bytes.
 pub(crate) const SYMMETRIC_LEN: usize = 32;
-/// RSA key pairs that a gateway makes at the same time. Each one takes a CPU for up to seconds.
+/// The number of RSA key pairs that a gateway generates concurrently. Each can occupy a CPU for
+/// seconds.
 const RSA_AT_ONCE: usize = 4;
 
-/// The count of the RSA key pairs that are being made: each one has a clone.
+/// Counts the RSA key pairs being generated: each holds a clone.
 static RSA: LazyLock<Arc<()>> = LazyLock::new(Arc::default);
 
 /// Returns random bytes.
@@ -27,17 +28,17 @@ pub(crate) fn random(cx: &Context, length: usize) -> Vec<u8> {
     bytes
 }
 
-/// Does work with private keys on a thread that may block, since RSA takes milliseconds.
+/// Runs private key operations on a blocking thread, since RSA takes milliseconds.
 pub(crate) async fn on_thread<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, Unspecified> + Send + 'static,
 ) -> Result<T, Unspecified> {
     blocking::run(work).await.unwrap_or(Err(Unspecified))
 }
 
-/// Makes a key pair.
+/// Generates a key pair.
 pub(crate) async fn pair(kind: Kind) -> Result<Pair, Error> {
     let place = matches!(kind, Kind::Rsa(_)).then(|| Arc::clone(&RSA));
-    // The static itself and this request have two of the clones.
+    // The static itself and this request hold two of the clones.
     let is_full = |place: &Arc<()>| Arc::strong_count(place) > RSA_AT_ONCE + 1;
     if place.as_ref().is_some_and(is_full) {
         let text = "You have exceeded the rate at which you may call KMS. Reduce the frequency of \
@@ -52,7 +53,7 @@ pub(crate) async fn pair(kind: Kind) -> Result<Pair, Error> {
     made.map_err(|_| broken("The key pair cannot be made."))
 }
 
-/// Makes the secret bytes of a key, and the public key of a pair.
+/// Generates the secret bytes of a key, and the public key of a pair.
 pub(crate) async fn make(cx: &Context, kind: Kind) -> Result<(Vec<u8>, Option<Vec<u8>>), Error> {
     match kind {
         Kind::Symmetric => Ok((random(cx, SYMMETRIC_LEN), None)),

@@ -4,9 +4,9 @@ use hearth_kit::{Error, page};
 
 use crate::model::codes;
 
-/// Keys, aliases and rotations of a page, if the request does not say.
+/// The default page size for keys, aliases and rotations.
 pub(crate) const LIST: usize = 100;
-/// Grants and tags of a page, if the request does not say.
+/// The default page size for grants and tags.
 pub(crate) const SHORT_LIST: usize = 50;
 
 /// Returns the name in a marker.
@@ -20,7 +20,7 @@ pub(crate) fn after(marker: Option<&str>) -> Result<Option<String>, Error> {
         .ok_or_else(|| Error::new(codes::INVALID_MARKER, "The marker is invalid."))
 }
 
-/// Returns the limit of a page, which the model keeps between 1 and 1,000.
+/// Returns the limit of a page, which the model constrains to between 1 and 1,000.
 pub(crate) fn limit(limit: Option<i32>, default: usize) -> usize {
     limit.map_or(default, |limit| usize::try_from(limit).unwrap_or(default))
 }

@@ -1,5 +1,5 @@
-//! Key pairs, in DER: PKCS #8 for private keys, X.509 for public ones. The library draws the random
-//! numbers of RSA and ECDSA itself, since it takes none from outside.
+//! Key pairs, in DER: PKCS #8 for private keys, X.509 for public ones. The library generates the
+//! random numbers for RSA and ECDSA itself, since it accepts no external source.
 
 use aws_lc_rs::agreement;
 use aws_lc_rs::digest::{self, Digest};
@@ -73,7 +73,7 @@ fn of_ml_dsa(pair: &PqdsaKeyPair) -> Result<Pair, Unspecified> {
     })
 }
 
-/// Makes a key pair. RSA takes up to a second.
+/// Generates a key pair. RSA takes up to a second.
 pub(crate) fn generate(kind: Kind) -> Result<Pair, Unspecified> {
     match kind {
         Kind::Rsa(size) => of_rsa(&rsa::KeyPair::generate(size)?),
@@ -117,7 +117,7 @@ pub(crate) fn digest_of(
     }
 }
 
-/// The ways in which an algorithm of RSA signs and verifies.
+/// The signing and verification schemes of an RSA algorithm.
 type RsaWays = (&'static dyn RsaEncoding, &'static dyn VerificationAlgorithm);
 
 fn rsa_ways(algorithm: &str) -> Result<RsaWays, Unspecified> {
@@ -180,7 +180,7 @@ pub(crate) fn sign(
     }
 }
 
-/// Whether a signature is that of the message.
+/// Whether a signature is valid for the message.
 pub(crate) fn is_signed(
     kind: Kind,
     algorithm: &str,
@@ -230,13 +230,14 @@ fn oaep(algorithm: &str) -> Result<&'static OaepAlgorithm, Unspecified> {
     }
 }
 
-/// Returns the most bytes that a key of RSA encrypts: its size without two hashes and two bytes.
+/// Returns the maximum number of bytes that an RSA key can encrypt: its size minus two hashes and
+/// two bytes.
 pub(crate) fn room(size: KeySize, algorithm: &str) -> usize {
     let hash = if algorithm.ends_with("SHA_1") { 20 } else { 32 };
     size.len() - 2 * hash - 2
 }
 
-/// Encrypts with a public key of RSA.
+/// Encrypts with an RSA public key.
 pub(crate) fn encrypt(
     algorithm: &str,
     public: &[u8],
@@ -250,7 +251,7 @@ pub(crate) fn encrypt(
     Ok(ciphertext)
 }
 
-/// Decrypts with a private key of RSA.
+/// Decrypts with an RSA private key.
 pub(crate) fn decrypt(
     algorithm: &str,
     private: &[u8],

@@ -13,15 +13,15 @@ use crate::model::{
 use crate::states::check_customer;
 
 const DEFAULT: &str = "default";
-/// The states in which the policy of a key can be seen and changed.
+/// The states in which the policy of a key can be read and changed.
 const ANY: [State; 3] = [
     State::Disabled,
     State::PendingDeletion,
     State::PendingImport,
 ];
 
-/// Returns the policy of a key that is made without one. The account decides by its policies of
-/// IAM. The spaces are AWS's.
+/// Returns the default policy of a key created without one. It delegates to the account's IAM
+/// policies. The whitespace matches AWS's.
 pub(crate) fn default(account: &AccountId) -> String {
     let account = account.as_str();
     format!(
@@ -42,7 +42,7 @@ pub(crate) fn default(account: &AccountId) -> String {
 }
 
 /// Checks a policy that a user wrote for a key. It must let the caller change it again, unless the
-/// caller does without this check.
+/// caller bypasses this check.
 pub(crate) fn check(address: &Address, text: &str, is_bypassed: bool) -> Result<(), Error> {
     let malformed = |text: &str| Error::new(codes::MALFORMED_POLICY_DOCUMENT, text);
     let arn = address.arn();
@@ -75,7 +75,7 @@ fn check_name(name: Option<&str>) -> Result<(), Error> {
 pub(crate) async fn put_key_policy(cx: &Context, input: PutKeyPolicyRequest) -> Result<(), Error> {
     check_name(input.policy_name.as_deref())?;
     let mut address = Address::of_own(cx, &input.key_id).await?;
-    // The policy must let the caller change it, and not the account.
+    // The policy must allow the caller itself, not just the account, to change it.
     address.home = cx.clone();
     let policy = input.policy;
     let is_bypassed = input.bypass_policy_lockout_safety_check == Some(true);

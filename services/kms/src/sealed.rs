@@ -1,7 +1,8 @@
-//! Ciphertexts of symmetric keys: AES-256-GCM, with a key of its own for each message. So the
-//! number of messages of a key has no limit.
+//! Ciphertexts of symmetric keys: AES-256-GCM, with a separate key for each message. So the number
+//! of messages per key has no limit.
 //!
-//! A blob names its key and its key material. Both are authenticated, with the encryption context.
+//! A blob names its key and its key material. Both are authenticated, along with the encryption
+//! context.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +12,7 @@ use aws_lc_rs::hmac;
 use hearth_core::ids::AccountId;
 use hearth_kit::Context;
 
-/// The first byte of each blob. A later format has another one.
+/// The first byte of each blob. A later format would use a different value.
 const FORMAT: u8 = 1;
 const ACCOUNT_LEN: usize = 12;
 /// Both forms of key ids have this length.
@@ -26,7 +27,7 @@ fn key_of(secret: &[u8], salt: &[u8]) -> Result<LessSafeKey, Unspecified> {
     Ok(LessSafeKey::new(key))
 }
 
-/// Encrypts a text. The result begins with the salt and the nonce.
+/// Encrypts a plaintext. The result starts with the salt and the nonce.
 pub(crate) fn seal(
     cx: &Context,
     secret: &[u8],
@@ -58,7 +59,7 @@ pub(crate) fn open(secret: &[u8], facts: &[u8], sealed: &[u8]) -> Result<Vec<u8>
 /// The encryption context of a message.
 pub(crate) type Pairs = BTreeMap<String, String>;
 
-/// The head of a blob.
+/// The header of a blob.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Head {
     /// The owner of the key.
@@ -69,7 +70,7 @@ pub(crate) struct Head {
 }
 
 impl Head {
-    /// Reads a blob. Returns its head and the sealed text.
+    /// Parses a blob. Returns its header and the ciphertext.
     pub(crate) fn read(blob: &[u8]) -> Option<(Self, &[u8])> {
         let rest = blob.strip_prefix(&[FORMAT])?;
         let (account, rest) = rest.split_at_checked(ACCOUNT_LEN)?;
@@ -89,7 +90,7 @@ impl Head {
         Ok([&[FORMAT][..], account, key_id, &material].concat())
     }
 
-    /// Returns the authenticated facts of a message.
+    /// Returns the additional authenticated data of a message.
     fn facts(&self, pairs: &Pairs) -> Result<Vec<u8>, Unspecified> {
         let mut facts = self.bytes()?;
         serde_json::to_writer(&mut facts, pairs).map_err(|_| Unspecified)?;
@@ -107,7 +108,7 @@ impl Head {
         Ok([self.bytes()?, sealed].concat())
     }
 
-    /// Decrypts the sealed text of a blob.
+    /// Decrypts the ciphertext of a blob.
     pub(crate) fn decrypt(
         &self,
         secret: &[u8],

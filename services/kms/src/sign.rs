@@ -57,7 +57,7 @@ pub(crate) async fn sign(cx: &Context, input: SignRequest) -> Result<SignRespons
     })
 }
 
-/// Verifies a signature. Another signature than that of the message is an error.
+/// Verifies a signature. An invalid signature is an error.
 pub(crate) async fn verify(cx: &Context, input: VerifyRequest) -> Result<VerifyResponse, Error> {
     let key = Usable::of(cx, &input.key_id, SIGN, "Verify").await?;
     let algorithm = input.signing_algorithm;
@@ -76,7 +76,7 @@ pub(crate) async fn verify(cx: &Context, input: VerifyRequest) -> Result<VerifyR
     })
 }
 
-/// Returns the public key of a pair. A disabled key shows it too.
+/// Returns the public key of a pair. This also works for a disabled key.
 pub(crate) async fn get_public_key(
     cx: &Context,
     input: GetPublicKeyRequest,
@@ -158,7 +158,7 @@ pub(crate) async fn derive_shared_secret(
     check_dry_run(input.dry_run)?;
     let other = input.public_key;
     let secret = pairs::agree(key.kind(), &key.current_secret()?, &other);
-    // AWS has no text for a public key that is not one of the same curve.
+    // AWS returns no message for a public key that is not on the same curve.
     let secret = secret.map_err(|_| invalid(""))?;
     let is_external = key.found.value.is_external;
     let origin = if is_external { "EXTERNAL" } else { "AWS_KMS" };

@@ -7,9 +7,9 @@ use serde::{Deserialize, Serialize};
 pub(crate) const ENCRYPT: &str = "ENCRYPT_DECRYPT";
 /// The usage of keys that sign.
 pub(crate) const SIGN: &str = "SIGN_VERIFY";
-/// The usage of keys that make message authentication codes.
+/// The usage of keys that generate message authentication codes.
 pub(crate) const MAC: &str = "GENERATE_VERIFY_MAC";
-/// The usage of keys that agree on secrets.
+/// The usage of key agreement keys.
 pub(crate) const AGREE: &str = "KEY_AGREEMENT";
 /// The spec of symmetric keys that encrypt, and the name of their algorithm.
 pub(crate) const SYMMETRIC: &str = "SYMMETRIC_DEFAULT";
@@ -31,19 +31,19 @@ pub(crate) enum MlDsa {
     Set87,
 }
 
-/// The material of a key.
+/// The kind of a key's material.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
     /// 32 bytes for AES.
     Symmetric,
-    /// As many bytes for HMAC.
+    /// This many bytes for HMAC.
     Hmac(usize),
     Rsa(KeySize),
     Curve(Curve),
     MlDsa(MlDsa),
 }
 
-/// A usage, and its algorithms in the order of AWS's answers.
+/// A usage, and its algorithms in the order of AWS's responses.
 type Usage = (&'static str, &'static [&'static str]);
 
 const RSA: &[Usage] = &[
@@ -128,7 +128,7 @@ impl From<Spec> for String {
 }
 
 impl Spec {
-    /// Returns the spec with a name. `None`: Hearth does not have it.
+    /// Returns the spec with a name. `None`: Hearth does not support it.
     pub(crate) fn of(name: &str) -> Option<Self> {
         ROWS.iter().find(|row| row.name == name).map(Self)
     }

@@ -1,4 +1,4 @@
-//! Changes of a key that exists: its state, its description and its deletion.
+//! Updates to an existing key: its state, its description and its deletion.
 
 use hearth_kit::{Context, Error, Found, Stored, TagError, TagRequest, TagRules, Tags, timestamp};
 
@@ -13,12 +13,12 @@ use crate::pages::SHORT_LIST;
 use crate::rotation;
 use crate::{invalid, pages};
 
-/// The waiting period, if the request does not say.
+/// The default waiting period.
 const WINDOW_DAYS: i32 = 30;
-/// Documents that one transaction deletes.
+/// The number of documents that one transaction deletes.
 const DELETED_AT_ONCE: usize = 50;
 
-/// Refuses changes of the keys of AWS's services.
+/// Rejects changes to AWS managed keys.
 pub(crate) fn check_customer(address: &Address, found: &Found<Key>) -> Result<(), Error> {
     match found.value.is_managed {
         false => Ok(()),
@@ -29,7 +29,7 @@ pub(crate) fn check_customer(address: &Address, found: &Found<Key>) -> Result<()
     }
 }
 
-/// Changes a key of the caller's account that is not AWS's.
+/// Updates a customer managed key of the caller's account.
 pub(crate) async fn change<R: Send>(
     cx: &Context,
     key_id: &str,
@@ -124,7 +124,8 @@ pub(crate) async fn cancel_key_deletion(
     })
 }
 
-/// Whether a key has work that is due: its deletion, its rotation, or the end of imported material.
+/// Whether a key has work that is due: its deletion, its rotation, or the expiry of imported
+/// material.
 fn is_due(key: &Key, now_ms: u64) -> bool {
     let is_past = |time: Option<u64>| time.is_some_and(|time| time <= now_ms);
     let mut materials = key.materials.iter();
@@ -133,7 +134,7 @@ fn is_due(key: &Key, now_ms: u64) -> bool {
         || materials.any(|one| !one.is_deleted && is_past(one.expires_ms))
 }
 
-/// Does the work on an account's keys that is due by the clock.
+/// Performs the scheduled maintenance of an account's keys.
 pub(crate) async fn keep_up(cx: &Context) -> Result<(), Error> {
     let now_ms = cx.platform.unix_ms();
     let mut ended = Ok(());
@@ -155,7 +156,7 @@ pub(crate) async fn keep_up(cx: &Context) -> Result<(), Error> {
 }
 
 /// Deletes a key "and all KMS data associated with it, including all aliases that refer to it". If
-/// something has changed meanwhile, the key stays until the next turn.
+/// something has changed meanwhile, the key stays until the next run.
 async fn purge(cx: &Context, id: &str) -> Result<(), Error> {
     let key = cx.get::<Key>(id).await?;
     let now_ms = cx.platform.unix_ms();

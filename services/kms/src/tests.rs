@@ -1,4 +1,4 @@
-//! The handlers on the platform in memory, called by JSON as clients call them.
+//! Tests of the handlers on the in-memory platform, called with JSON as clients call them.
 
 use std::sync::Arc;
 
@@ -50,7 +50,7 @@ impl Client {
         }
     }
 
-    /// Returns the answer, or the code and message of the error.
+    /// Returns the response, or the code and message of the error.
     fn answer(&self, operation: &str, input: &Value) -> Result<Value, String> {
         let members: Members = input.as_object().unwrap().clone().into();
         let known = self.service.model.operation(operation).unwrap();
@@ -71,7 +71,7 @@ impl Client {
         self.answer(operation, &input).unwrap_err()
     }
 
-    /// Makes a key and returns its id.
+    /// Creates a key and returns its id.
     fn key(&self, input: Value) -> String {
         let answer = self.ok("CreateKey", input);
         let id = &answer["KeyMetadata"]["KeyId"];
@@ -82,7 +82,7 @@ impl Client {
         self.ok("DescribeKey", json!({"KeyId": id}))["KeyMetadata"]["KeyState"].clone()
     }
 
-    /// Acts as a user without policies of IAM.
+    /// Acts as a user without IAM policies.
     fn become_user(&mut self, of: &AccountId, name: &str) {
         let caller = Caller {
             identity: Identity::User {
@@ -105,7 +105,7 @@ impl Client {
     }
 }
 
-/// The rules of IAM, as gateways apply them.
+/// IAM's rules, as gateways apply them.
 struct Policies {
     directory: Directory,
     caller: Caller,

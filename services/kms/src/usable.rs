@@ -26,7 +26,8 @@ pub(crate) fn invalid_ciphertext() -> Error {
     Error::new(codes::INVALID_CIPHERTEXT, "")
 }
 
-/// Returns the error about the key that a ciphertext names. A missing key looks like a foreign one.
+/// Returns the error about the key that a ciphertext names. A missing key looks like another
+/// account's key.
 pub(crate) fn hidden(error: Error) -> Error {
     match error.code() == codes::NOT_FOUND {
         true => Error::access_denied(
@@ -37,7 +38,7 @@ pub(crate) fn hidden(error: Error) -> Error {
     }
 }
 
-/// Refuses a request that only asks whether it would succeed. AWS answers it with an error.
+/// Rejects a dry run. AWS responds to it with an error.
 pub(crate) fn check_dry_run(dry_run: Option<bool>) -> Result<(), Error> {
     match dry_run {
         Some(true) => {
@@ -53,7 +54,7 @@ pub(crate) fn ignores_ciphertext(dry_run: Option<bool>, modifiers: &[String]) ->
     dry_run == Some(true) && modifiers.iter().any(|one| one == "IGNORE_CIPHERTEXT")
 }
 
-/// Refuses requests whose answer is for an enclave alone.
+/// Rejects requests whose response is meant only for an enclave.
 pub(crate) fn check_recipient(recipient: Option<&RecipientInfo>) -> Result<(), Error> {
     match recipient {
         None => Ok(()),
@@ -65,7 +66,7 @@ impl Usable {
     /// Finds the key that a request names.
     ///
     /// # Errors
-    /// There is no such key, it cannot be used now, or it has another usage.
+    /// There is no such key, it cannot be used now, or it has a different usage.
     pub(crate) async fn of(
         cx: &Context,
         key_id: &str,
@@ -76,7 +77,7 @@ impl Usable {
         Self::at(address, usage, operation).await
     }
 
-    /// Reads the key of an address.
+    /// Loads the referenced key.
     async fn at(address: Address, usage: &str, operation: &str) -> Result<Self, Error> {
         let (found, arn) = (address.key().await?, address.arn());
         let now_ms = address.home.platform.unix_ms();
@@ -99,7 +100,7 @@ impl Usable {
         self.found.value.spec.kind()
     }
 
-    /// Refuses an algorithm that the key does not have.
+    /// Rejects an algorithm that the key does not support.
     pub(crate) fn check_algorithm(&self, algorithm: &str) -> Result<(), Error> {
         let key = &self.found.value;
         let own = key.spec.algorithms(&key.usage).unwrap_or_default();
@@ -136,7 +137,7 @@ impl Usable {
         public.ok_or_else(|| broken("The public key is not there."))
     }
 
-    /// Encrypts a text.
+    /// Encrypts a plaintext.
     pub(crate) fn encrypt(
         &self,
         cx: &Context,
@@ -186,7 +187,7 @@ pub(crate) struct Encrypted {
     pub(crate) blob: Blob,
 }
 
-/// A decrypted text. It has no `Debug` form, since it must not be logged.
+/// A decrypted plaintext. It has no `Debug` form, since it must not be logged.
 pub(crate) struct Decrypted {
     pub(crate) key: Usable,
     pub(crate) algorithm: String,
@@ -195,7 +196,7 @@ pub(crate) struct Decrypted {
     pub(crate) material_id: Option<String>,
 }
 
-/// Returns the address of the key that a ciphertext is decrypted with. Only the blobs of symmetric
+/// Returns a reference to the key that a ciphertext is decrypted with. Only the blobs of symmetric
 /// keys name it.
 pub(crate) async fn source(
     cx: &Context,

@@ -42,8 +42,8 @@ pub(super) async fn create(
     show(cx, &changed.map_err(of_creation)?, &alias)
 }
 
-/// Translates an error of CreateAlias, which has its own error for a function that has no room for
-/// more aliases.
+/// Translates an error of CreateAlias, which has its own error for a function that has reached its
+/// alias limit.
 fn of_creation(error: ApiError) -> ApiError {
     if error.code() == codes::CODE_STORAGE_EXCEEDED {
         return ApiError::new(codes::ALIAS_LIMIT_EXCEEDED, error.message());
@@ -112,7 +112,7 @@ pub(super) async fn list(
     })
 }
 
-/// Returns the 404 of an alias that is only read.
+/// Returns the 404 for reading a missing alias.
 pub(super) fn not_found(function: &FunctionRef, alias: &str, region: &str) -> ApiError {
     let arn = function_arn(region, &function.account, &function.name);
     ApiError::new(
@@ -152,8 +152,8 @@ fn document(function: &Function, name: &str, alias: &Alias, region: &str) -> Ali
     }
 }
 
-/// Returns the version that a text names. The model allows texts that are no version, and such a
-/// version does not exist.
+/// Parses a version. The model allows strings that are not valid versions, and these count as
+/// nonexistent.
 fn version(cx: &Context, function: &FunctionRef, text: &str) -> Result<Version, ApiError> {
     text.parse().map_err(|_| {
         let arn = function_arn(&cx.region, &function.account, &function.name);

@@ -1,5 +1,5 @@
-//! The shared functions of handlers for resources that belong to functions. They name a function,
-//! and ask for a change of it.
+//! Shared helpers for the handlers of resources that belong to a function. These handlers name a
+//! function and request a change to it.
 
 use crate::codes;
 use crate::control::{control_function, read};
@@ -16,7 +16,7 @@ use hearth_kit::{Context, Plan};
 use super::errors::api_error;
 use super::resources::with_documents;
 
-/// Carries out a change of a function's resource. A 404 names the function as the request did.
+/// Applies a change to a function's resource. A 404 names the function as the request did.
 pub(super) async fn change(
     cx: &Context,
     function: &FunctionRef,
@@ -26,7 +26,7 @@ pub(super) async fn change(
     change_with(cx, function, change, plan).await
 }
 
-/// The same, if the checks of a plan hold.
+/// The same, provided that a transaction's conditions hold.
 pub(super) async fn change_with(
     cx: &Context,
     function: &FunctionRef,
@@ -42,7 +42,7 @@ pub(super) async fn change_with(
     control_function(cx, &with_documents(request, plan), function).await
 }
 
-/// Refuses a feature that a function with tenant isolation cannot have. If the function does not
+/// Rejects a feature that a function with tenant isolation cannot have. If the function does not
 /// exist, the next step reports it.
 pub(super) async fn check_shared(
     cx: &Context,
@@ -74,7 +74,7 @@ pub(super) async fn read_or(
     found.map_err(|error| if_missing(cx, function, error, missing))
 }
 
-/// Returns the error. If the function does not exist, the error has AWS's own text for the
+/// Returns the error. If the function does not exist, the error has AWS's own message for the
 /// operation.
 pub(super) fn if_missing(
     cx: &Context,

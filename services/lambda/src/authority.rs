@@ -1,6 +1,6 @@
-//! The check that a caller may carry out an operation of Lambda. The account itself may. For users
-//! and sessions of roles, their policies must allow the action on the ARN of the operation's
-//! resource. A function of another account must allow the operation by its own policy.
+//! Authorization of Lambda operations. The account itself may do everything. For users and sessions
+//! of roles, their policies must allow the action on the ARN of the operation's resource. A
+//! function of another account must allow the operation by its own policy.
 
 use hearth_aws_protocol::ApiError;
 use hearth_aws_protocol::model::Operation;
@@ -19,7 +19,7 @@ use crate::conditions;
 use crate::errors::api_error;
 use crate::part::lambda;
 
-/// The operations, beside invocations, that a function's policy may allow to other accounts:
+/// The operations, besides invocations, that a function's policy may allow to other accounts:
 /// "Cross-account APIs" of Lambda's guide.
 const FOR_OTHERS: [&str; 17] = [
     "CreateAlias",
@@ -57,8 +57,8 @@ pub(crate) fn authorize<'a>(
             .ok()
             .flatten()
             .filter(|function| function.account != scope.account);
-        // The policy of a new function may not be here yet. It decides about services and about other
-        // accounts.
+        // The policy of a new function may not have arrived yet. It governs access by services and
+        // other accounts.
         if let Identity::Service { .. } = &cx.caller.identity
             && let Ok(Some(function)) = named(&scope, members)
         {
@@ -134,9 +134,9 @@ fn record(cx: &Context, function: &FunctionRef) -> Option<Arc<Record>> {
     lambda(cx).functions.catalog.find(&key)
 }
 
-/// Checks that a function of another account allows the operation to the caller. A refused caller
-/// does not learn whether the function exists. `context` has the condition keys of the request
-/// alone.
+/// Checks that a function of another account allows the operation to the caller. A denied caller
+/// does not learn whether the function exists. `context` has the condition keys specific to the
+/// request.
 fn check_foreign(
     cx: &Context,
     function: &FunctionRef,
@@ -176,8 +176,8 @@ pub(crate) fn denied(caller: &str, region: &str, function: &FunctionRef, action:
     ))
 }
 
-/// Checks that a caller may see a function's tags, beside the function: "only if you have explicit
-/// allow permissions for lambda:ListTags".
+/// Checks that a caller may see a function's tags, along with the function: "only if you have
+/// explicit allow permissions for lambda:ListTags".
 pub(crate) fn check_tags(cx: &Context, function: &FunctionRef) -> Result<(), ApiError> {
     let action = "ListTags";
     // Tags belong to the function, not to a version.
@@ -203,14 +203,15 @@ pub(crate) fn check_tags(cx: &Context, function: &FunctionRef) -> Result<(), Api
     })
 }
 
-/// Whether a new resource is to have tags: "Grant this permission to anyone who needs to call
+/// Whether a new resource will have tags: "Grant this permission to anyone who needs to call
 /// `TagResource` or perform a tag on create."
 fn is_tagged(operation: &str, members: &Members) -> bool {
     let tags = members.get("Tags").and_then(Value::as_object);
     operation.starts_with("Create") && tags.is_some_and(|tags| !tags.is_empty())
 }
 
-/// Returns the resources beside roles that a request passes to Lambda, with the action that each needs.
+/// Returns the resources other than roles that a request passes to Lambda, with the action that
+/// each needs.
 fn passed(members: &Members) -> impl Iterator<Item = (&'static str, String)> {
     let within = |name: &str, inner: &str| members.get(name)?.get(inner);
     let provider = within(
@@ -294,7 +295,7 @@ fn resource(scope: &Scope, function: Option<&FunctionRef>, members: &Members) ->
     }
     if let Some(layer) = text(members, "LayerName") {
         let arn = named("layer", layer);
-        // The number in the member beside the name counts, not a number in the ARN.
+        // The separate version member takes precedence over a version in the ARN.
         let version = members.get("VersionNumber").and_then(Value::as_u64);
         return match arn.parse::<LayerArn>() {
             Ok(layer) => LayerArn { version, ..layer }.to_string(),

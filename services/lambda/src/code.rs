@@ -21,8 +21,8 @@ use zip::unstable::read::ZipIterable;
 
 use crate::signature::{self, Profiles};
 
-/// Checks an archive and returns its digest. `permit` is held until the work ends, even
-/// if the request has ended before.
+/// Checks an archive and returns its digest. `permit` is held until the work completes, even if the
+/// request is dropped first.
 pub(super) async fn check(
     cx: &Context,
     zip: Bytes,
@@ -59,7 +59,7 @@ fn too_large() -> ApiError {
     )
 }
 
-/// Refuses an archive with too many entries before any entry is stored. `ZipArchive` holds all
+/// Rejects an archive with too many entries before any entry is stored. `ZipArchive` holds all
 /// entries in memory, where each takes five times its bytes. If `ZipArchive` cannot read the last
 /// directory of an archive, it uses an earlier one. So this function reads the last directory to
 /// its end.

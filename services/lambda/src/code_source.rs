@@ -22,7 +22,7 @@ use tracing::warn;
 use super::code;
 use super::errors::{api_error, unsupported};
 
-/// The longest wait for other archives.
+/// The maximum wait for a permit while other archives are being processed.
 const PERMIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The members of a request that name the archive's source.
@@ -40,7 +40,7 @@ impl ArchiveMembers {
         self.bucket.is_some() || self.key.is_some()
     }
 
-    /// Returns the only named source. `missing` is the error's text if there is none.
+    /// Returns the only named source. `missing` is the error message if there is none.
     pub(super) fn place(self, missing: &'static str) -> Result<Archive, ApiError> {
         match (self.zip, self.bucket, self.key) {
             (Some(zip), None, None) => Ok(Archive::Sent(zip)),
@@ -69,7 +69,7 @@ pub(super) fn check_storage(mode: Option<&str>) -> Result<(), ApiError> {
     }
 }
 
-/// An archive by its source.
+/// The source of an archive.
 #[derive(Debug)]
 pub(super) enum Archive {
     Sent(Bytes),
@@ -135,7 +135,7 @@ async fn keep(cx: &Context, zip: Bytes, is_stored: bool) -> Result<CodeRef, ApiE
     Ok(checked)
 }
 
-/// Refuses an account that stores too much code in an hour. Otherwise the controllers' disks could
+/// Rejects an account that stores too much code in an hour. Otherwise the controllers' disks could
 /// fill with code that no quota counts.
 fn count(cx: &Context, bytes: u64) -> Result<(), ApiError> {
     let mut uploads = lambda(cx)
@@ -151,8 +151,8 @@ fn count(cx: &Context, bytes: u64) -> Result<(), ApiError> {
     })
 }
 
-/// Checks that the caller may read the object, which is read with the operator's key: the caller asks
-/// S3 for its first byte. Unlike a HEAD, that needs the object's KMS key.
+/// Checks that the caller may read the object, which is read with the operator's key: the caller
+/// requests its first byte from S3. Unlike a HEAD, that needs the object's KMS key.
 async fn check(cx: &Context, object: ObjectName<'_>) -> Result<(), ApiError> {
     if !lambda(cx).events.services.has(Service::S3) {
         let service = Service::S3;
@@ -171,7 +171,7 @@ async fn check(cx: &Context, object: ObjectName<'_>) -> Result<(), ApiError> {
     };
     let request = request.body(Bytes::new()).map_err(|_| no_key())?;
     match cx.platform.send(cx, "s3", request).await {
-        // The request for the object itself has the text of the server's errors.
+        // The later request for the object itself reports the server's error messages.
         Ok(_) => Ok(()),
         Err(failure) if failure.status == 403 => {
             Err(denied(object, "AccessDenied", "Access Denied"))
@@ -201,7 +201,7 @@ fn denied(object: ObjectName<'_>, code: &str, message: &str) -> ApiError {
     ))
 }
 
-/// Returns AWS's texts where S3 itself reported the error.
+/// Returns AWS's messages where S3 itself reported the error.
 fn refusal(error: ServiceError, object: ObjectName<'_>) -> ApiError {
     match &error {
         ServiceError::Refused { code, message, .. } if code == "AccessDenied" => {

@@ -46,7 +46,7 @@ pub(super) async fn get(
     })
 }
 
-/// Returns the function of a change. A change refuses every qualifier, also `$LATEST`.
+/// Returns the function to change. A change rejects every qualifier, including `$LATEST`.
 ///
 /// The returned qualifier is the one with which AWS reports a missing function: `$LATEST` for a
 /// change, none for a read.

@@ -1,5 +1,5 @@
 //! The translation of a request to a configuration: defaults, and checks beyond the model. Members
-//! without an effect yet are kept and returned.
+//! without an effect yet are stored and returned.
 
 use crate::codes;
 use crate::names::unsigned;
@@ -45,19 +45,20 @@ const RESERVED_VARIABLES: [&str; 18] = [
     "LAMBDA_RUNTIME_DIR",
 ];
 
-/// The memory in MB of a function with a capacity provider that names no memory. A function may
-/// have less here, which AWS refuses.
+/// The memory in MB of a function with a capacity provider that specifies no memory size. A
+/// function may have less here, which AWS rejects.
 const PROVIDER_MEMORY_MIB: u32 = 2_048;
 /// The values that AWS shows for a function with a capacity provider if the request did not set
 /// them.
 const GIB_PER_VCPU: f64 = 2.0;
 const CONCURRENCY_PER_ENVIRONMENT: i32 = 16;
 
-/// The key that is kept after an update that removed all variables. AWS then shows no environment.
-/// It shows an empty one for a function that was made with it.
+/// The key that is stored after an update that removed all variables. AWS then shows no
+/// environment. It shows an empty one for a function that was created with an empty one.
 pub(super) const EMPTIED_ENVIRONMENT: &str = "Environment";
 
-/// The members of the model that are kept without effect, in the form in which requests send them.
+/// The members of the model that are stored but have no effect, in the form in which requests send
+/// them.
 #[derive(Default)]
 struct Kept(BTreeMap<String, String>);
 
@@ -259,7 +260,7 @@ fn package_type(input: &CreateFunctionRequest) -> PackageType {
     }
 }
 
-/// Refuses `ImageConfig` for a function of archives, where it would have no effect.
+/// Rejects `ImageConfig` for a zip function, where it would have no effect.
 pub(super) fn check_image_config(package_type: PackageType) -> Result<(), ApiError> {
     match package_type {
         PackageType::Image => Ok(()),
@@ -284,7 +285,7 @@ fn check_runtime(runtime: Option<&str>) -> Result<(), ApiError> {
     }
 }
 
-/// Whether the layers exist is found out later.
+/// The existence of the layers is checked later.
 fn check_layers(layers: Option<&[String]>) -> Result<(), ApiError> {
     if layers.is_some_and(|layers| layers.len() > LAYERS_MAX) {
         return Err(ApiError::new(
@@ -296,8 +297,8 @@ fn check_layers(layers: Option<&[String]>) -> Result<(), ApiError> {
 }
 
 /// Checks the target for failed events, which must be a queue or a topic. Failed events have no
-/// message group, and FIFO queues and topics take no message without a group. Only the beginning of
-/// AWS's text is known.
+/// message group, and FIFO queues and topics accept no message without a group. Only the beginning
+/// of AWS's message is known.
 fn check_dead_letter(config: Option<&DeadLetterConfig>) -> Result<(), ApiError> {
     let target = config.and_then(|config| config.target_arn.as_deref());
     // An empty ARN removes the target.
@@ -316,8 +317,8 @@ fn check_dead_letter(config: Option<&DeadLetterConfig>) -> Result<(), ApiError> 
     ))
 }
 
-/// Refuses members without which the function would behave differently. Such members are not just
-/// kept.
+/// Rejects members without which the function would behave differently. Such members cannot simply
+/// be stored and ignored.
 fn check_managed(members: &[(&str, bool)]) -> Result<(), ApiError> {
     match members.iter().find(|(_, is_sent)| *is_sent) {
         Some((name, _)) => Err(unsupported(name)),
@@ -362,7 +363,7 @@ fn ephemeral_mib(storage: Option<EphemeralStorage>) -> Result<Option<u32>, ApiEr
     ))
 }
 
-/// Refuses a NUL in the texts that become arguments and variables of a process. The model allows
+/// Rejects a NUL in the strings that become arguments and variables of a process. The model allows
 /// it.
 fn check_texts(handler: Option<&str>, image: Option<&ImageConfig>) -> Result<(), ApiError> {
     let lists = image.map(|image| [&image.command, &image.entry_point]);

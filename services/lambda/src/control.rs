@@ -13,9 +13,9 @@ use crate::errors::{self, api_error};
 use crate::names::owned;
 use crate::part::lambda;
 
-/// Carries out an operation at the controllers. A function in the reply is in this gateway's
-/// catalog when this returns, so that a client reads its own writes here. `named` is the function
-/// that a 404 names.
+/// Runs an operation on the controllers. A function in the reply is in this gateway's catalog when
+/// this returns, so that a client reads its own writes here. `named` is the function that a 404
+/// names.
 pub(crate) async fn control(
     cx: &Context,
     request: &ControlRequest,
@@ -66,7 +66,7 @@ pub(crate) async fn control_function(
 fn answered(reply: ControlReply) -> Result<Function, ApiError> {
     match reply {
         ControlReply::Function(function) => Ok(*function),
-        // An earlier request carried out the change, but its answer was lost. The function was
+        // An earlier request applied the change, but its response was lost. The function was
         // deleted since. A 404 would mean that nothing was changed.
         ControlReply::Done => Err(ApiError::new(
             codes::SERVICE,
@@ -80,7 +80,7 @@ fn answered(reply: ControlReply) -> Result<Function, ApiError> {
     }
 }
 
-/// Carries out a change to the versions or aliases of an existing function.
+/// Applies a change to the versions or aliases of an existing function.
 pub(crate) async fn change_versions(
     cx: &Context,
     function: &FunctionRef,

@@ -1,4 +1,4 @@
-//! Functions as AWS shows them. The absent members, the empty ones and those that are always
+//! Functions as AWS returns them. The absent members, the empty ones and those that are always
 //! present were recorded from AWS.
 
 use crate::{
@@ -23,7 +23,7 @@ use time::macros::format_description;
 
 use super::configuration::EMPTIED_ENVIRONMENT;
 
-/// "The function is being created." AWS also shows this text during an update.
+/// "The function is being created." AWS also returns this message during an update.
 const IN_PROGRESS: &str = "The function is being created.";
 const IN_PROGRESS_CODE: &str = "Creating";
 
@@ -59,7 +59,7 @@ pub(super) fn version(
 }
 
 /// Returns the document of a version, with the requested qualifier in its ARN. A published version
-/// that does not exist is shown as `$LATEST`, so callers check before that it exists.
+/// that does not exist is shown as `$LATEST`, so callers check first that it exists.
 pub(super) fn named(
     function: &Function,
     version: Version,
@@ -95,7 +95,8 @@ pub(super) fn named(
     if let Some(snap_start) = document.snap_start.as_mut().filter(|_| is_ready)
         && snap_start.apply_on.as_deref() == Some("PublishedVersions")
     {
-        // The version's sandboxes are prepared, as those of all versions are (docs/internals/adr/0016).
+        // The version's sandboxes are prepared, as those of all versions are
+        // (docs/internals/adr/0016).
         snap_start.optimization_status = Some("On".to_owned());
     }
     document
@@ -298,13 +299,13 @@ pub(super) fn key(config: &FunctionConfig) -> Option<String> {
     member(config, "KMSKeyArn").filter(|arn: &String| !arn.is_empty())
 }
 
-/// Returns a kept member, which was validated when it was sent. A member that cannot be read counts
-/// as not sent.
+/// Returns a pass-through member, which was validated when it was sent. A member that cannot be
+/// read counts as not sent.
 fn member<T: DeserializeOwned>(config: &FunctionConfig, name: &str) -> Option<T> {
     hearth_core::json::from_str(config.kept.get(name)?).ok()
 }
 
-/// The member `VpcConfig` as a function keeps it.
+/// The member `VpcConfig` as a function stores it.
 #[derive(serde::Deserialize)]
 struct KeptVpc {
     #[serde(flatten)]

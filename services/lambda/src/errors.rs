@@ -8,10 +8,10 @@ use hearth_core::function::ENVIRONMENT_IS_SEALED;
 use hearth_core::vpc::NO_ADDRESS;
 use hearth_routing::InvokeError;
 
-/// The time after which a client may try again if the cluster cannot serve it now.
+/// The time after which a client may retry if the cluster cannot serve it now.
 const RETRY_AFTER_S: u32 = 1;
 
-/// The texts of `InvalidParameterValueException` that AWS sends without a `Type`.
+/// The messages of `InvalidParameterValueException` that AWS sends without a `Type`.
 const UNTYPED: [&str; 4] = [
     "Specified ReservedConcurrentExecutions",
     "Specified ConcurrentExecutions",
@@ -19,11 +19,11 @@ const UNTYPED: [&str; 4] = [
     "$LATEST is not supported for an alias",
 ];
 
-/// The controllers' text about a function that is being created. AWS uses this text for
+/// The controllers' message about a function that is being created. AWS uses this message for
 /// invocations.
 const PENDING: &str = "The operation cannot be performed at this time. The function is currently in the following state: Pending";
 
-/// Returns the error for a part of an operation that Hearth does not have yet.
+/// Returns the error for a part of an operation that Hearth does not support yet.
 pub fn unsupported(what: &str) -> ApiError {
     ApiError::not_implemented(format!("Hearth does not implement {what} yet."))
 }
@@ -72,7 +72,7 @@ pub fn api_error(error: Error) -> ApiError {
     }
 }
 
-/// An error of the kit with Lambda's code.
+/// Converts a service kit error to one with Lambda's code.
 pub(super) fn of_kit(error: ApiError) -> ApiError {
     let message = error.message().to_owned();
     let own = match error.code() {
@@ -88,9 +88,9 @@ pub(super) fn of_kit(error: ApiError) -> ApiError {
     own.with_source(error)
 }
 
-/// Returns the error of an update or publication while the function is being created, with AWS's
-/// text. By this text tools know that they may try again. The controllers' own text cannot change:
-/// they store their refusals, and controllers of two releases must store the same.
+/// Returns the error for an update or publication while the function is being created, with AWS's
+/// message. Tools match on it to know that they may retry. The controllers' own message cannot
+/// change: they store their rejections, and controllers of two releases must store the same.
 pub(super) fn of_update(request: &ControlRequest, arn: &str, error: Error) -> Error {
     let request = match request {
         ControlRequest::WithDocuments { first, .. } => first,
@@ -166,8 +166,8 @@ pub fn invoke_error(error: InvokeError, arn: &str) -> ApiError {
     }
 }
 
-/// Returns the error for a request above the limits. A flood of requests is refused before it costs
-/// anything.
+/// Returns the error for a request above the limits. A flood of requests is rejected before it
+/// costs anything.
 pub fn too_busy() -> ApiError {
     ApiError::service_unavailable("Too many requests are in flight. Try again.").with_retry_after(1)
 }

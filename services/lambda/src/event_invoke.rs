@@ -71,7 +71,7 @@ async fn set(
     show(cx, &changed, &function)
 }
 
-/// Checks that a function may send to the destination of a mapping's failures.
+/// Checks that a function may send to a mapping's on-failure destination.
 pub(super) async fn check_failures(
     cx: &Context,
     name: &FunctionName,
@@ -178,7 +178,7 @@ fn members(
     });
     if let Some(arn) = destinations.as_ref().and_then(Destinations::fifo) {
         // AWS does not send to FIFO queues and topics either ("a standard SQS queue", "a standard
-        // SNS topic"). AWS's text for this error is not known.
+        // SNS topic"). AWS's message for this error is not known.
         return Err(ApiError::new(
             codes::INVALID_PARAMETER_VALUE,
             format!("The destination {arn} is of the kind FIFO, which cannot be a destination."),

@@ -11,7 +11,7 @@ use hearth_core::function::CodeRef;
 use hearth_core::image::{ManifestError, Reference, manifest};
 use hearth_oci_registry::RegistryError;
 
-/// The longest time to resolve a reference. It is shorter than clients wait for an answer.
+/// The timeout for resolving a reference. It is shorter than client timeouts.
 const DEADLINE: Duration = Duration::from_secs(30);
 
 /// Returns the code that a reference names now.
@@ -49,7 +49,7 @@ pub(super) async fn resolve(
     })
 }
 
-/// Returns the error with AWS's text. The part in brackets has facts that AWS does not report.
+/// Returns the error with AWS's message. The part in brackets has details that AWS does not report.
 fn refusal(uri: &str, error: RegistryError) -> ApiError {
     tracing::info!(%uri, %error, "an image was refused");
     match &error {

@@ -1,4 +1,4 @@
-//! Invocations: the checks before them, their way to the workers, and their acceptance into the
+//! Invocations: their validation, their dispatch to the workers, and their acceptance into the
 //! message log. Gateways call [`prepare`] and [`run`] for each request; other services call the
 //! handlers.
 
@@ -31,11 +31,11 @@ use crate::{
     InvocationRequest, InvocationResponse, InvokeAsyncRequest, InvokeAsyncResponse, codes,
 };
 
-/// The name of an invocation in policies.
+/// The IAM action of an invocation.
 const ACTION: &str = "lambda:InvokeFunction";
 /// The status of an accepted event.
 const ACCEPTED: i32 = 202;
-/// The status of an invocation that was checked alone.
+/// The status of a dry-run invocation.
 const CHECKED: i32 = 204;
 
 /// The caller of an invocation.
@@ -99,7 +99,7 @@ impl fmt::Debug for Invocation<'_> {
     }
 }
 
-/// Handles `Invoke` for other services. Gateways have a shorter way for their clients.
+/// Handles `Invoke` for other services. Gateways have a fast path for their clients.
 pub(crate) async fn handle(
     cx: &Context,
     input: InvocationRequest,
@@ -154,8 +154,8 @@ fn trace(cx: &Context) -> Trace<'_> {
     }
 }
 
-/// Handles `InvokeAsync`, which AWS calls deprecated. It is an event invocation with another
-/// answer.
+/// Handles `InvokeAsync`, which AWS calls deprecated. It is an event invocation with a different
+/// response.
 pub(crate) async fn handle_async(
     cx: &Context,
     input: InvokeAsyncRequest,
@@ -178,12 +178,12 @@ pub(crate) async fn handle_async(
 }
 
 /// Stores an event invocation in the message log, after the same checks as for any invocation.
-/// "Lambda passes the ClientContext object to your function for synchronous invocations only."
-/// When this returns, the answer 202 may be sent. An event of a durable function starts an
-/// execution at once, and the result is its ARN.
+/// "Lambda passes the ClientContext object to your function for synchronous invocations only." When
+/// this returns, the 202 response may be sent. An event of a durable function starts an execution
+/// immediately, and the result is its ARN.
 ///
 /// # Errors
-/// Those of AWS.
+/// The operation's AWS errors.
 pub async fn accept(
     lambda: &Lambda,
     invocation: Invocation<'_>,
@@ -218,7 +218,7 @@ pub async fn accept(
     accepted.map(|()| None).map_err(api_error)
 }
 
-/// Checks the length of an event. AWS's text differs from that of synchronous invocations.
+/// Checks the length of an event. AWS's message differs from that of synchronous invocations.
 fn check_event_length(bytes: usize) -> Result<(), ApiError> {
     if bytes <= ASYNC_REQUEST_MAX_BYTES {
         return Ok(());
@@ -231,7 +231,7 @@ fn check_event_length(bytes: usize) -> Result<(), ApiError> {
 /// Finds the function and checks the payload.
 ///
 /// # Errors
-/// Those of AWS.
+/// The operation's AWS errors.
 pub async fn prepare(lambda: &Lambda, invocation: Invocation<'_>) -> Result<InvokeCall, ApiError> {
     let region = &lambda.functions.catalog.region;
     let name = invocation.function_name;
@@ -240,7 +240,7 @@ pub async fn prepare(lambda: &Lambda, invocation: Invocation<'_>) -> Result<Invo
     check_payload(&invocation.payload)?;
     check_client_context(&invocation.client_context)?;
     let record = match lambda.functions.lookups.find(&function, lambda.now()).await {
-        // Without an answer, nothing is known of the function's policy.
+        // Without a response, the function's policy is unknown.
         Err(error) if error.code != ErrorCode::NotFound => return Err(api_error(error)),
         found => found,
     };
@@ -281,7 +281,7 @@ pub async fn prepare(lambda: &Lambda, invocation: Invocation<'_>) -> Result<Invo
         parts: None,
         tenant,
         trace_id: match invocation.trace.id {
-            // A service called that is not in a chain of requests.
+            // The caller is a service that is not part of a request chain.
             "" => lambda.functions.new_trace_id(),
             sent => trace_id(sent),
         },
@@ -312,7 +312,7 @@ fn tenant(entry: &Entry, id: Option<&str>) -> Result<Option<TenantId>, ApiError>
 /// Runs an invocation, unless it would continue a recursive loop.
 ///
 /// # Errors
-/// Those of AWS.
+/// The operation's AWS errors.
 pub async fn run(lambda: &Lambda, mut call: InvokeCall) -> Result<InvokeOutcome, ApiError> {
     enter(&mut call)?;
     let arn = call.invoked_arn.clone();

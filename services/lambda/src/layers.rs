@@ -55,7 +55,7 @@ pub(super) async fn publish(
     Ok(document(cx, &made))
 }
 
-/// Stores a version under the next number of its layer.
+/// Stores a version under the layer's next version number.
 async fn store(cx: &Context, mut new: LayerVersion) -> Result<LayerVersion, ApiError> {
     let tags = BTreeMap::new();
     for mut plan in cx.attempts() {
@@ -127,8 +127,8 @@ async fn shown(
     Ok(document(cx, &found))
 }
 
-/// Returns a version in the form of the operations on one version. Their outputs have the same
-/// members.
+/// Returns a version in the response format of the single-version operations. Their outputs have
+/// the same members.
 fn document(cx: &Context, version: &LayerVersion) -> GetLayerVersionResponse {
     let item = listed(cx, version);
     GetLayerVersionResponse {
@@ -185,7 +185,7 @@ fn numbered(token: &str) -> Option<String> {
     Some(page::marker(&version.to_string()))
 }
 
-/// A place in the list of layers, from which the next page goes on.
+/// A position in the list of layers at which the next page resumes.
 #[derive(Debug, PartialEq)]
 enum Place {
     /// After all versions of a layer that the list has.
@@ -195,7 +195,7 @@ enum Place {
 }
 
 impl Place {
-    /// Returns the place after a document. `listed` is the last layer in the list.
+    /// Returns the position after a document. `listed` is the last layer in the list.
     fn of(document: String, listed: Option<&LayerName>) -> Self {
         let layer = document.split_once('/').map(|(layer, _)| layer);
         match listed {
@@ -253,7 +253,7 @@ pub(super) async fn list(
     let next = next.as_deref().and_then(hearth_kit::page::after);
     let next = next.map(|document| Place::of(document, last.as_ref()).to_string());
     let item = |version: &LayerVersion| LayersListItem {
-        // AWS returns these members only for layers that were made without a version.
+        // AWS returns these members only for layers that were created without a version.
         description: None,
         state: None,
         layer_name: Some(version.name.to_string()),
@@ -337,7 +337,7 @@ pub(super) async fn contents(cx: &Context, arns: &[String]) -> Result<Vec<CodeRe
         let mut all = found.iter();
         match all.find(|version| version.arn(region) == *arn) {
             Some(found) if found.allows(cx.account()) => Ok(found),
-            // Whether a version of another account exists is a secret to all that may not use it.
+            // Callers that may not use another account's version must not learn whether it exists.
             _ if arn.account != *cx.account() => {
                 let text = denial(&cx.caller, GET, arn);
                 Err(Error::new(ErrorCode::AccessDenied, text))
@@ -351,8 +351,8 @@ pub(super) async fn contents(cx: &Context, arns: &[String]) -> Result<Vec<CodeRe
     .map_err(api_error)
 }
 
-/// Refuses layers of other accounts in other regions for a function. That layers have to be of the
-/// function's region is said of one's own.
+/// Rejects layers of other accounts in other regions for a function. The error that layers must be
+/// in the function's region applies to the account's own layers.
 fn check_foreign(caller: &Caller, region: &str, layers: &[String]) -> Result<(), ApiError> {
     let mut layers = layers.iter().filter_map(|arn| arn.parse::<LayerArn>().ok());
     let foreign = layers.find(|arn| arn.region != region && arn.account != caller.account);
@@ -394,7 +394,7 @@ pub(super) async fn read(
             codes::RESOURCE_NOT_FOUND,
             "The resource you requested does not exist.",
         )),
-        // Whether a version of another account exists is a secret to all that may not use it.
+        // Callers that may not use another account's version must not learn whether it exists.
         Some(_) | None => Err(not_allowed(
             cx,
             GET,

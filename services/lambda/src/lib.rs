@@ -1,11 +1,12 @@
 //! AWS Lambda's API.
 //!
-//! - `functions`, `configuration`, `code`, `versions`, `aliases`, `layers`, `mappings` and so on: the
-//!   handlers, a file for each family of operations.
-//! - [`Lambda`]: the parts of a node that handlers need. `control` asks the controllers.
+//! - `functions`, `configuration`, `code`, `versions`, `aliases`, `layers`, `mappings` and so on:
+//!   the handlers, a file for each family of operations.
+//! - [`Lambda`]: the node components that handlers need. `control` sends requests to the
+//!   controllers.
 //! - [`invoke`]: invocations, which gateways also run without a handler.
-//! - `authority`: the permissions of callers. `roles`: those of functions. `rules`: the cases in which Lambda departs from its own
-//!   model.
+//! - `authority`: the permissions of callers. `roles`: those of functions. `rules`: the cases in
+//!   which Lambda departs from its own model.
 
 mod account;
 mod aliases;
@@ -81,13 +82,13 @@ pub static MODEL: LazyLock<Model> = LazyLock::new(|| {
     model
 });
 
-/// The operation of most requests.
+/// The operation that most requests call.
 static INVOKE: LazyLock<&'static AwsOperation> = LazyLock::new(|| {
     let invoke = MODEL.operation("Invoke");
     invoke.expect("a test routes an invocation")
 });
 
-/// Returns the service with its operations and their handlers. The node must have the part
+/// Returns the service with its operations and their handlers. The node must have the component
 /// [`Lambda`].
 pub fn service() -> Service {
     let service = Service::new(&MODEL, |_, _, _| Vec::new())
@@ -248,7 +249,7 @@ fn invocation(method: &Method, path: &str) -> Option<Route> {
 /// Checks members as Lambda does: the model's constraints, then Lambda's own.
 ///
 /// # Errors
-/// One text names all constraints that the members break.
+/// One message lists all constraints that the members violate.
 pub fn check(operation: &AwsOperation, members: &Members) -> Result<(), ApiError> {
     let Some(shape) = operation.input else {
         return Ok(());

@@ -1,6 +1,6 @@
-//! The signed addresses under which this cluster's gateways serve a function's code. GetFunction
-//! returns them as `Code.Location`. Any gateway with the same credentials accepts them. `blobs`
-//! reads the packages.
+//! The signed URLs under which this cluster's gateways serve a function's code. GetFunction returns
+//! them as `Code.Location`. Any gateway with the same credentials accepts them. `blobs` reads the
+//! packages.
 
 use std::fmt;
 
@@ -8,12 +8,12 @@ use hearth_core::ids::Digest;
 use hmac::{Hmac, KeyInit as _, Mac as _};
 use sha2::Sha256;
 
-/// The beginning of the addresses. No path of AWS begins with it.
+/// The path prefix of the URLs. No AWS path starts with it.
 pub const PREFIX: &str = "/_hearth/code/";
-/// The lifetime of an address. "a presigned URL that's valid for 10 minutes".
+/// The lifetime of a URL. "a presigned URL that's valid for 10 minutes".
 const LIFETIME_MS: u64 = 10 * 60 * 1_000;
 
-/// The signer and checker of the addresses.
+/// Signs and verifies the URLs.
 pub struct Links {
     key: Hmac<Sha256>,
 }
@@ -24,7 +24,7 @@ impl fmt::Debug for Links {
     }
 }
 
-/// The reason why an address is refused.
+/// The reason why a URL is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BadLink {
     Malformed,
@@ -32,7 +32,7 @@ pub enum BadLink {
 }
 
 impl Links {
-    /// Makes the links from a secret that all gateways of the cluster share.
+    /// Creates the signer from a secret that all gateways of the cluster share.
     pub fn new(secret: &str, cluster_id: &str) -> Self {
         let mut key = Hmac::<Sha256>::new_from_slice(secret.as_bytes())
             .expect("HMAC takes keys of any length");
@@ -47,7 +47,8 @@ impl Links {
         mac
     }
 
-    /// Returns an address at the cluster as the client reached it: `http://127.0.0.1:9000`.
+    /// Returns a signed URL at the origin by which the client reached the cluster:
+    /// `http://127.0.0.1:9000`.
     pub fn make(&self, origin: &str, digest: &Digest, now_ms: u64) -> String {
         let (digest, expires) = (digest.to_string(), now_ms.saturating_add(LIFETIME_MS));
         let signature = hex::encode(self.mac(&digest, expires).finalize().into_bytes());
@@ -57,8 +58,7 @@ impl Links {
         )
     }
 
-    /// Returns the package that an address names, if this cluster signed the address and it has not
-    /// expired.
+    /// Returns the package that a URL names, if this cluster signed the URL and it has not expired.
     pub fn check(&self, uri: &http::Uri, now_ms: u64) -> Result<Digest, BadLink> {
         let name = uri.path().strip_prefix(PREFIX).ok_or(BadLink::Malformed)?;
         let digest: Digest = name.parse().map_err(|_| BadLink::Malformed)?;

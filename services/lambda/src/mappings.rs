@@ -1,5 +1,6 @@
 //! Event source mappings: Create, Get, List, Update and Delete. `hearth_core::mapping` decides what
-//! a mapping takes, and when. A change takes effect at once. Its step shows for a moment.
+//! a mapping accepts, and when. A change takes effect immediately. Its transitional state is shown
+//! briefly.
 
 use crate::codes;
 use crate::control::read;
@@ -56,7 +57,7 @@ const KEPT: [&str; 19] = [
     "TumblingWindowInSeconds",
 ];
 
-/// The members that describe the source and the start of reading. They never change.
+/// The members that describe the source and the starting position. They never change.
 const KEPT_OF_NEW: [&str; 5] = [
     "Queues",
     "SelfManagedEventSource",
@@ -65,8 +66,8 @@ const KEPT_OF_NEW: [&str; 5] = [
     "Topics",
 ];
 
-/// The newest mapping of a function. Each creation writes this document, so that two at the same
-/// time see each other.
+/// The newest mapping of a function. Each creation writes this document, so that concurrent
+/// creations conflict.
 #[derive(Debug, Serialize, Deserialize)]
 struct Newest {
     id: String,
@@ -91,7 +92,8 @@ pub(super) async fn create(
         enabled: input.enabled,
         members: resources::kept(&sent, &[&KEPT[..], &KEPT_OF_NEW[..]].concat()),
     };
-    // AWS reports errors in this order: wrong members, a missing function, problems of the queue.
+    // AWS reports errors in this order: invalid members, a missing function, problems with the
+    // queue.
     members.check_said().map_err(api_error)?;
     members.complete();
     members.check_new().map_err(api_error)?;
@@ -120,7 +122,7 @@ pub(super) async fn create(
     Err(of_kit(too_many_writers()))
 }
 
-/// Makes a mapping the newest of its function.
+/// Records a mapping as its function's newest.
 async fn announce(cx: &Context, mapping: &Mapping, plan: &mut Plan) -> Result<(), ApiError> {
     let name = mapping.function.as_str();
     let value = Newest {
@@ -138,7 +140,7 @@ async fn announce(cx: &Context, mapping: &Mapping, plan: &mut Plan) -> Result<()
     written.map_err(of_kit)
 }
 
-/// Checks that no other mapping hands the same events to the same function.
+/// Checks that no other mapping delivers the same events to the same function.
 async fn check_others(cx: &Context, mapping: &Mapping) -> Result<(), ApiError> {
     let mut checked = Ok(());
     let check = |other: Found<Mapping>| {
@@ -262,7 +264,7 @@ pub(super) async fn get(
     let (positions, _) = positions.map_err(of_kit)?;
     let results = positions.iter().map(|one| &one.value);
     let results = results.filter(|one| one.last_result().is_some());
-    // A problem of the source comes before those of the function.
+    // A problem with the source takes precedence over problems with the function.
     let worst = results.min_by_key(|one| (one.problem.is_none(), one.is_ok));
     let result = worst.and_then(Progress::last_result);
     let shown = document(cx, &mapping);
@@ -310,8 +312,7 @@ fn no_function() -> ApiError {
     ApiError::new(codes::INVALID_PARAMETER_VALUE, NO_FUNCTION)
 }
 
-/// Checks that the function, version or alias exists that is named, and returns the function's
-/// name.
+/// Checks that the named function, version or alias exists, and returns the function's name.
 async fn check_target(
     cx: &Context,
     said: &MappingMembers,
@@ -343,7 +344,7 @@ fn function(cx: &Context, name: Option<&str>) -> Result<Target, ApiError> {
     Ok(Some((function.name, function.qualifier)))
 }
 
-/// Refuses a function that isolates tenants, because no event source names the tenant of its
+/// Rejects a function that isolates tenants, because no event source names the tenant of its
 /// events.
 async fn check_function(cx: &Context, name: Option<&str>) -> Result<(), ApiError> {
     let Some(name) = name else { return Ok(()) };
@@ -359,8 +360,8 @@ fn names_other_function(said: &MappingMembers, before: &Mapping) -> bool {
     named.is_some_and(|(name, qualifier)| (name, qualifier) != had)
 }
 
-/// Checks that the function may get the messages of a queue or the records of a stream. The readers
-/// of brokers show what is wrong with a connection.
+/// Checks that the function may read the queue or the stream. For brokers, the reader reports
+/// connection problems.
 async fn check_source(
     cx: &Context,
     name: Option<&str>,
@@ -399,7 +400,7 @@ fn has_pollers(config: &ProvisionedPollerConfig) -> bool {
     *config != ProvisionedPollerConfig::default()
 }
 
-/// Returns a mapping as AWS shows it.
+/// Returns a mapping as AWS returns it.
 fn document(cx: &Context, mapping: &Mapping) -> EventSourceMappingConfiguration {
     let (region, account) = (&cx.region, cx.account());
     let kind = mapping.kind().ok();
@@ -432,7 +433,7 @@ fn document(cx: &Context, mapping: &Mapping) -> EventSourceMappingConfiguration 
         parallelization_factor: members.get("ParallelizationFactor"),
         filter_criteria: members.get("FilterCriteria").filter(has_filters),
         filter_criteria_error: None,
-        // An empty text removes the key of a mapping.
+        // An empty string removes the key of a mapping.
         kms_key_arn: members
             .get("KMSKeyArn")
             .filter(|arn: &String| !arn.is_empty()),

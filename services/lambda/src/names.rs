@@ -47,7 +47,7 @@ pub(crate) fn without_qualifier(function: FunctionRef) -> Result<FunctionRef, Ap
     }
 }
 
-/// Returns the refusal of a qualifier.
+/// Returns the error for a qualifier that is not allowed.
 pub(crate) fn functions_only() -> ApiError {
     ApiError::new(
         codes::INVALID_PARAMETER_VALUE,
@@ -60,7 +60,8 @@ pub(crate) fn owned(function: &FunctionRef) -> (AccountId, FunctionName) {
     (function.account.clone(), function.name.clone())
 }
 
-/// Converts a number of the model to an unsigned one. The model has refused negative numbers.
+/// Converts a number of the model to an unsigned one. The model has already rejected negative
+/// numbers.
 pub(crate) fn unsigned(value: i32) -> u32 {
     u32::try_from(value).unwrap_or_default()
 }

@@ -1,4 +1,4 @@
-//! Lists that a gateway itself cuts into pages. The controllers return the complete list of one
+//! Lists that a gateway itself paginates. The controllers return the complete list of one
 //! function's items. A marker is the last item's key in base64.
 
 use crate::codes;
@@ -9,8 +9,8 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use hearth_aws_protocol::ApiError;
 use hearth_core::limits::LIST_DEFAULT;
 
-/// Returns the key in a marker, and refuses an invalid key. If the list began again at the first
-/// page instead, clients would never reach its end.
+/// Returns the key in a marker, and rejects an invalid key. If the list restarted at the first page
+/// instead, clients would never reach its end.
 pub(super) fn from_marker<K: FromStr>(marker: &str) -> Result<K, ApiError> {
     let bytes = URL_SAFE_NO_PAD.decode(marker).ok();
     let text = bytes.and_then(|bytes| String::from_utf8(bytes).ok());

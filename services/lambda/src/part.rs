@@ -1,4 +1,4 @@
-//! The parts of a node that serve functions.
+//! The node components that serve functions.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -15,13 +15,13 @@ use crate::links::Links;
 use crate::signature::{Profiles, ProfilesError};
 use crate::uploads::Uploads;
 
-/// The number of archives that are read from S3 at the same time. Each may have 250 MB.
+/// The number of archives that are read from S3 at the same time. Each may be 250 MB.
 const CODE_READS: usize = 2;
 /// The number of archives that are examined at the same time. The names and sizes of all files of
 /// one archive may take 100 MB.
 const CODE_CHECKS: usize = 2;
 
-/// The parts of a node that serve functions.
+/// The node components that serve functions.
 #[derive(Debug)]
 pub struct Lambda {
     pub functions: Functions,
@@ -29,7 +29,7 @@ pub struct Lambda {
     pub events: Arc<Events>,
     pub code: Code,
     pub seams: Seams,
-    /// The end of functions' addresses. Empty: the addresses are paths of the gateway.
+    /// The domain suffix of function URLs. If empty, the URLs are paths on the gateway.
     pub url_domain: String,
     /// Whether a function's role must exist and have the permissions that the function needs.
     pub enforce_roles: bool,
@@ -44,12 +44,12 @@ impl Lambda {
     }
 }
 
-/// Returns the part of the node that serves functions.
+/// Returns the node component that serves functions.
 pub(crate) fn lambda(cx: &Context) -> &Lambda {
     cx.part()
 }
 
-/// The code packages on their way to the controllers and to clients.
+/// Transfers code packages to the controllers and to clients.
 #[derive(Debug)]
 pub struct Code {
     pub blobs: Blobs,
@@ -58,7 +58,7 @@ pub struct Code {
     pub(crate) registry: Registry,
     /// The signing profiles with accepted signatures.
     pub(crate) profiles: Arc<Profiles>,
-    /// The amount of code that accounts stored lately.
+    /// The amount of code that accounts stored recently.
     pub(crate) uploads: Mutex<Uploads>,
     /// The permits for archives that are read from S3 at the same time.
     pub(crate) reads: Semaphore,
@@ -76,7 +76,7 @@ pub struct CodeOptions<'a> {
 }
 
 impl Code {
-    /// Makes the parts.
+    /// Creates the components.
     ///
     /// # Errors
     /// A signing profile has no certificate.

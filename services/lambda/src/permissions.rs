@@ -1,4 +1,4 @@
-//! The policies of functions, versions and aliases, which allow their use to other callers. The
+//! The policies of functions, versions and aliases, which allow other callers to use them. The
 //! operations are AddPermission, RemovePermission and GetPolicy, and Put-, Get- and
 //! DeleteResourcePolicy for whole documents. `hearth_core::policy` evaluates policies.
 
@@ -54,7 +54,7 @@ pub(super) async fn add(
     let statement = match statement {
         Ok(statement) => statement,
         Err(error) => {
-            // AWS reports a missing function before a wrong statement.
+            // AWS reports a missing function before an invalid statement.
             let found = read(cx, &function).await?;
             let region = &cx.region;
             let qualifier = function.qualifier.as_ref();

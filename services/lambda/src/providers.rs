@@ -1,7 +1,7 @@
 //! Capacity providers: Create, Get, Update, Delete and List, and the list of function versions that
 //! name one. `hearth_core::provider` selects the workers of a provider. A change is complete when
-//! it is answered. The answer shows the state at the beginning of the change, as AWS's does, and
-//! the next request shows the final state.
+//! the response is sent. The response shows the state at the start of the change, as AWS's does,
+//! and the next request shows the final state.
 
 use crate::codes;
 use crate::control::unexpected;
@@ -29,9 +29,9 @@ use super::errors::{api_error, of_kit};
 use super::resources::{self, Named, find, with_documents};
 use super::{documents, page};
 
-/// The state of every provider that there is.
+/// The state of every existing provider.
 const ACTIVE: &str = "Active";
-/// Capacity providers of an account.
+/// The maximum number of capacity providers per account.
 const PROVIDERS_MAX: u32 = 1_000;
 
 pub(super) async fn create(
@@ -64,7 +64,7 @@ pub(super) async fn create(
             secret: None,
         };
         plan.create(new).map_err(of_kit)?;
-        // All others say it of a cluster that has no room for more metadata.
+        // All other operations use this error for a cluster that has no room for more metadata.
         let is_made = cx.commit(plan).await.map_err(|error| {
             if error.code() == shared::LIMIT_EXCEEDED {
                 ApiError::new(codes::CAPACITY_PROVIDER_LIMIT_EXCEEDED, error.message())
@@ -138,8 +138,8 @@ async fn place_functions(
     }
 }
 
-/// The place of a version whose configuration names a provider. The plan requires that the provider
-/// stays as it is.
+/// The placement of a version whose configuration names a provider. The transaction requires that
+/// the provider does not change.
 pub(super) async fn place(
     cx: &Context,
     arn: String,
@@ -199,7 +199,7 @@ pub(super) async fn delete(
     Err(of_kit(too_many_writers()))
 }
 
-/// AWS's text for a provider that versions of functions name.
+/// AWS's message for a provider that function versions still use.
 fn used_by(
     users: &[(FunctionName, Version, State)],
     arn: impl Fn(&FunctionName) -> String,

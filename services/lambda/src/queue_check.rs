@@ -1,5 +1,5 @@
 //! The check that a queue or a stream can be read for a function. It runs before the mapping is
-//! made, so that the client gets the error at once.
+//! created, so that the client gets the error immediately.
 
 use crate::codes;
 use crate::part::lambda;
@@ -17,7 +17,7 @@ use super::roles;
 
 /// Checks four conditions: the function may name the queue, the queue exists, the function's role
 /// may read the queue, and its messages stay hidden for as long as the function may run. A queue
-/// that does not answer now is accepted, because its reader will try again.
+/// that does not respond now is accepted, because its reader will retry.
 pub(super) async fn check_queue(
     cx: &Context,
     function: &FunctionRef,
@@ -43,8 +43,8 @@ pub(super) async fn check_queue(
     }
 }
 
-/// Returns the function that is to get events of a source, if it may name the source. `None` if the
-/// function is not known now. The controllers check it again when the mapping is made.
+/// Returns the function that will receive events from a source, if it may name the source. `None`
+/// if the function is not known now. The controllers check it again when the mapping is created.
 async fn reader(
     cx: &Context,
     function: &FunctionRef,
@@ -60,7 +60,7 @@ async fn reader(
 }
 
 /// Checks three conditions: the function may name the stream, its role may read the stream, and the
-/// stream exists. A service that does not answer now is accepted.
+/// stream exists. A service that does not respond now is accepted.
 pub(super) async fn check_stream(
     cx: &Context,
     function: &FunctionRef,
@@ -115,7 +115,7 @@ fn check_visibility(hidden_s: u64, timeout_s: u64) -> Result<(), ApiError> {
     ))
 }
 
-/// Returns AWS's texts for errors that do not pass by themselves.
+/// Returns AWS's messages for non-transient errors.
 fn refusal(error: &ServiceError) -> Result<(), ApiError> {
     let text = match error {
         _ if error.names_no_queue() => {

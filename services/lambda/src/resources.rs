@@ -1,4 +1,4 @@
-//! Documents that an account has beside functions: code signing configurations, event source
+//! Documents that an account has besides functions: code signing configurations, event source
 //! mappings, capacity providers and layers. This module has the steps that their handlers share.
 
 use crate::names::{function_named, owned};
@@ -32,7 +32,7 @@ pub(super) async fn find<T: Stored>(
     cx.get(name).await.map_err(of_kit)
 }
 
-/// Carries out a transaction. False: a document has changed since it was read.
+/// Commits a transaction. Returns false if a document has changed since it was read.
 pub(super) async fn commit(cx: &Context, plan: Plan) -> Result<bool, ApiError> {
     cx.commit(plan).await.map_err(of_kit)
 }
@@ -62,7 +62,7 @@ pub(super) async fn store<T: Stored + Sync>(
     }
 }
 
-/// Changes a document. `change` decides, and runs again if another writer was faster.
+/// Updates a document. `change` computes the update, and runs again after a write conflict.
 pub(super) async fn change<T: Stored + Sync>(
     cx: &Context,
     name: &str,
@@ -222,7 +222,7 @@ fn reject_empty(request: &TagRequest) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// Returns the 404 of the tag operations, which has one text for all kinds of resources.
+/// Returns the 404 of the tag operations, which has one message for all kinds of resources.
 fn no_resource() -> ApiError {
     ApiError::new(
         codes::RESOURCE_NOT_FOUND,

@@ -62,7 +62,7 @@ pub(crate) fn check_dead_letter(
     check_provided(cx, function, role, (action, resource.as_str()))
 }
 
-/// Does the same check for a queue from which the function is to receive messages.
+/// Does the same check for a queue from which the function will receive messages.
 pub(crate) fn check_source(
     cx: &Context,
     function: &FunctionRef,

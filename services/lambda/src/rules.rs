@@ -1,6 +1,6 @@
 //! The cases in which Lambda departs from its own model: parameters that cause an
-//! `InvalidParameterValueException`, with AWS's texts. Rules that need a limit of the installation
-//! or the state of a function are in the handlers.
+//! `InvalidParameterValueException`, with AWS's messages. Rules that need a limit of the
+//! installation or the state of a function are in the handlers.
 
 use hearth_aws_protocol::model::Operation;
 use hearth_aws_protocol::protocol::rest_json::jackson;
@@ -50,7 +50,7 @@ const UNLISTED_RUNTIMES: [&str; 7] = [
     "ruby4.0",
 ];
 
-/// Makes Lambda's checks that come before those of its model.
+/// Runs Lambda's checks that come before those of its model.
 pub(super) fn before_model(operation: &str, members: &Map<String, Value>) -> Result<(), ApiError> {
     match operation {
         "GetLayerVersion" | "DeleteLayerVersion" => layer_version(members),
@@ -59,7 +59,7 @@ pub(super) fn before_model(operation: &str, members: &Map<String, Value>) -> Res
     }
 }
 
-/// Makes Lambda's checks that come after those of its model.
+/// Runs Lambda's checks that come after those of its model.
 pub(super) fn after_model(operation: &str, members: &Map<String, Value>) -> Result<(), ApiError> {
     match operation {
         "CreateFunction" => {
@@ -126,8 +126,8 @@ fn function_name(members: &Map<String, Value>) -> Result<(), ApiError> {
     ))
 }
 
-/// Returns the refusal of a new function's name with a qualifier. The model's pattern accepts such
-/// a name, but AWS does not.
+/// Returns the error for a new function's name with a qualifier. The model's pattern accepts such a
+/// name, but AWS does not.
 pub fn qualified_name(name: &str) -> ApiError {
     let pattern = match MODEL.shape("FunctionName").map(|shape| &shape.kind) {
         Some(Kind::String {
@@ -187,7 +187,7 @@ pub fn check_environment_size(
     ))
 }
 
-/// Returns the refusal of a request with a body that is larger than the operation accepts.
+/// Returns the error for a request with a body that is larger than the operation accepts.
 pub fn request_too_large(operation: &Operation, limit_bytes: u64) -> ApiError {
     ApiError::request_entity_too_large(format!(
         "Request must be smaller than {limit_bytes} bytes for the {} operation",
@@ -200,7 +200,7 @@ pub fn check_payload_is_json(payload: &[u8]) -> Result<(), ApiError> {
     if payload.is_empty() {
         return Ok(());
     }
-    // The parser does not check the UTF-8 of texts that it ignores.
+    // The parser does not check the UTF-8 of strings that it ignores.
     let is_json = std::str::from_utf8(payload)
         .is_ok_and(|text| serde_json::from_str::<serde::de::IgnoredAny>(text).is_ok());
     if is_json {

@@ -13,19 +13,19 @@ use hearth_routing::{InvokeCall, InvokeOutcome, Share};
 use crate::invoke::run;
 use crate::part::Lambda;
 
-/// The result of an ended invocation.
+/// The result of a completed invocation.
 pub type End = Result<InvokeOutcome, ApiError>;
 
 /// A running invocation. Dropping it cancels the invocation.
 pub struct Running {
-    /// The invocation's future, until it has ended.
+    /// The invocation's future, until it has completed.
     run: Option<BoxFuture<'static, End>>,
     parts: Source,
-    /// A part of the response that was already read from `parts`.
+    /// A chunk of the response that was already read from `parts`.
     first: Option<Bytes>,
     /// The result of the invocation, until it is taken.
     end: Option<End>,
-    /// The invocation's place among the requests in flight.
+    /// The invocation's slot among the requests in flight.
     _place: Share,
 }
 
@@ -48,8 +48,8 @@ impl Running {
         }
     }
 
-    /// Waits for the first part of the response or the end of the invocation. An earlier failure is
-    /// returned as an error.
+    /// Waits for the first chunk of the response or the end of the invocation. An earlier failure
+    /// is returned as an error.
     pub fn poll_begun(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), ApiError>> {
         self.first = ready!(self.poll_part(cx));
         match self.end.take() {
@@ -61,18 +61,18 @@ impl Running {
         }
     }
 
-    /// Whether the part has arrived for which [`Self::poll_begun`] waits.
+    /// Whether the chunk that [`Self::poll_begun`] waits for has arrived.
     pub fn has_part(&self) -> bool {
         self.first.is_some()
     }
 
     /// Returns the content type that the function gives its response. It is known with the first
-    /// part.
+    /// chunk.
     pub fn content_type(&self) -> String {
         self.parts.content_type()
     }
 
-    /// Returns the next part. `None`: no more parts follow, and the result is known.
+    /// Returns the next chunk. `None` means that no more chunks follow and the result is known.
     pub fn poll_part(&mut self, cx: &mut Context<'_>) -> Poll<Option<Bytes>> {
         if let Some(first) = self.first.take() {
             return Poll::Ready(Some(first));
@@ -83,7 +83,7 @@ impl Running {
         if let Some(run) = &mut self.run {
             self.end = Some(ready!(run.as_mut().poll(cx)));
             self.run = None;
-            // All parts arrived before the end, but perhaps after the poll above.
+            // All chunks arrived before the end, but perhaps after the poll above.
             if let Poll::Ready(part) = self.parts.poll_next(cx) {
                 return Poll::Ready(Some(part));
             }

@@ -118,7 +118,7 @@ async fn found(cx: &Context, function: &FunctionRef) -> Result<Function, ApiErro
 }
 
 /// Checks the runtime management. A runtime has only one version here, so no other version can be
-/// kept.
+/// pinned.
 fn check_management(
     function: &Function,
     management: &RuntimeManagement,

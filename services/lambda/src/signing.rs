@@ -131,7 +131,7 @@ pub(super) async fn list_functions(
     let (region, account) = (&cx.region, cx.account());
     let own = signing_arn(region, account, &config(cx, &arn).await?.value.id);
     let after = input.marker.as_deref().map(page::from_marker).transpose()?;
-    // A function is signed as a whole, so it comes once: as `$LATEST`.
+    // A function is signed as a whole, so it is listed once: as `$LATEST`.
     let after = after.map(|name| (name, Version::Latest));
     let limit = page::size(input.max_items);
     let (found, more) = resources::dependents(cx, account, &own, after, limit).await?;
@@ -152,7 +152,7 @@ pub(super) async fn put_function(
 ) -> Result<PutFunctionCodeSigningConfigResponse, ApiError> {
     let arn = input.code_signing_config_arn;
     let mut plan = cx.plan();
-    // The configuration is looked for before the function is.
+    // The configuration is looked up before the function.
     require(cx, &arn, &mut plan).await?;
     let function = of_archives(cx, &input.function_name).await?.0;
     let set = AttachedChange::SetCodeSigning { arn: Some(arn) };
@@ -163,8 +163,8 @@ pub(super) async fn put_function(
     })
 }
 
-/// The configuration that a function is to have. The plan requires that the configuration stays as
-/// it is.
+/// Reads the configuration that a function will have. The transaction requires that it does not
+/// change.
 pub(super) async fn require(
     cx: &Context,
     arn: &str,
@@ -207,7 +207,7 @@ pub(super) async fn get_function(
     input: GetFunctionCodeSigningConfigRequest,
 ) -> Result<GetFunctionCodeSigningConfigResponse, ApiError> {
     let (_, found) = of_archives(cx, &input.function_name).await?;
-    // For a function without a configuration, the answer is an empty document.
+    // For a function without a configuration, the response is an empty document.
     let arn = found.attached.code_signing;
     Ok(GetFunctionCodeSigningConfigResponse {
         function_name: arn.as_ref().map(|_| found.name.to_string()),
@@ -225,7 +225,7 @@ pub(super) async fn delete_function(
     Ok(())
 }
 
-/// Returns the function, and refuses functions of container images.
+/// Returns the function, and rejects container image functions.
 async fn of_archives(cx: &Context, name: &str) -> Result<(FunctionRef, Function), ApiError> {
     let function = unqualified(cx, name)?;
     let found = read(cx, &function).await?;

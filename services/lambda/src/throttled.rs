@@ -1,4 +1,4 @@
-//! The refusal of an invocation that exceeds a limit.
+//! The rejection of an invocation that exceeds a limit.
 
 use hearth_aws_protocol::ApiError;
 

@@ -28,7 +28,7 @@ const SNAP_START_RUNTIMES: [&str; 9] = [
     "dotnet10",
 ];
 
-/// Whether an update must be checked together with the function's present configuration.
+/// Whether an update must be checked together with the function's current configuration.
 pub(super) fn is_concerned(patch: &ConfigPatch) -> bool {
     let members = [VPC, FILES, LOGGING, SNAP_START];
     patch.runtime.is_some() || members.iter().any(|name| patch.kept.contains_key(*name))
@@ -38,8 +38,8 @@ pub(super) fn wants_snapshots(asked: Option<&SnapStart>) -> bool {
     asked.and_then(|s| s.apply_on.as_deref()) == Some("PublishedVersions")
 }
 
-/// Returns the network of a function with all its members. So the text is the same whether defaults
-/// were sent or not.
+/// Returns a function's VPC configuration with all its members, so that it serializes the same
+/// whether defaults were sent or not.
 pub(super) fn network(config: VpcConfig) -> Value {
     json!({
         "SubnetIds": config.subnet_ids.unwrap_or_default(),
@@ -48,7 +48,7 @@ pub(super) fn network(config: VpcConfig) -> Value {
     })
 }
 
-/// Returns the network in an update. Members that the update does not name are null.
+/// Returns the VPC configuration in an update. Members that the update does not name are null.
 pub(super) fn sent_network(config: &VpcConfig) -> Value {
     json!({
         "SubnetIds": config.subnet_ids,
@@ -57,8 +57,8 @@ pub(super) fn sent_network(config: &VpcConfig) -> Value {
     })
 }
 
-/// Returns the network after an update. Members that were not sent stay as they are. Without
-/// subnets the network is empty.
+/// Returns the VPC configuration after an update. Members that were not sent stay as they are.
+/// Without subnets the VPC configuration is empty.
 fn merged_network(had: VpcConfig, sent: VpcConfig) -> VpcConfig {
     let subnet_ids = sent.subnet_ids.or(had.subnet_ids);
     let has_subnets = subnet_ids.as_ref().is_some_and(|ids| !ids.is_empty());
@@ -117,7 +117,7 @@ pub(super) fn check_update(
     }
 }
 
-/// Checks that the members of a configuration fit together.
+/// Checks that the members of a configuration are consistent.
 pub(super) fn check(config: &FunctionConfig) -> Result<(), ApiError> {
     let refused = |text: String| Err(ApiError::new(codes::INVALID_PARAMETER_VALUE, text));
     let vpc: VpcConfig = member(&config.kept, VPC).unwrap_or_default();

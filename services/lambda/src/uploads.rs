@@ -1,5 +1,5 @@
-//! The amount of code that accounts store through this gateway. Code that is refused or replaced
-//! later stays on all controllers until they collect it, and no quota counts it.
+//! The amount of code that accounts store through this gateway. Code that is rejected or replaced
+//! later stays on all controllers until they garbage-collect it, and no quota counts it.
 
 use std::collections::BTreeMap;
 
@@ -11,10 +11,10 @@ const BYTES_AN_HOUR: u64 = 20 * 1024 * 1024 * 1024;
 const HOUR_MS: u64 = 3_600_000;
 
 /// The maximum number of accounts counted at the same time. When there are more, the account that
-/// stored least is forgotten.
+/// stored least is evicted.
 const ACCOUNTS_MAX: usize = 1_000;
 
-/// The amounts that accounts stored, each in an hour of its own.
+/// The bytes that each account has stored in its own one-hour window.
 #[derive(Debug, Default)]
 pub(crate) struct Uploads(BTreeMap<AccountId, Hour>);
 
@@ -25,8 +25,8 @@ struct Hour {
 }
 
 impl Uploads {
-    /// Counts bytes that are about to be stored. If they are too many, none are counted. The error
-    /// is then the number of seconds until the account may go on.
+    /// Counts bytes that are about to be stored. If they exceed the limit, none are counted. The
+    /// error is then the number of seconds until the account may upload again.
     pub(crate) fn take(
         &mut self,
         account: &AccountId,

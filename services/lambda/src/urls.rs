@@ -23,7 +23,7 @@ use time::macros::format_description;
 use super::attached::{change, check_shared, if_missing, read_or};
 use super::page;
 
-/// The beginning of the paths of URLs, where the cluster has no domain for them.
+/// The path prefix of function URLs if the cluster has no domain for them.
 pub const PREFIX: &str = "/_hearth/url/";
 const BUFFERED: &str = "BUFFERED";
 
@@ -52,7 +52,7 @@ pub(super) async fn create(
     })
 }
 
-/// Returns the `InvokeMode` for the answer to a change. AWS omits it until a request has set one.
+/// Returns the `InvokeMode` for the response to a change. AWS omits it until a request has set one.
 ///
 /// The stored state does not distinguish the default from a `BUFFERED` that an earlier request has
 /// set.
@@ -217,7 +217,7 @@ fn cors(cors: Cors) -> WireCors {
     }
 }
 
-/// Returns the URL's address. It is under the cluster's domain in AWS's form, or at the host to
+/// Returns the function URL. It is under the cluster's domain in AWS's form, or at the host to
 /// which the request was sent.
 fn address(cx: &Context, id: &str) -> String {
     let domain = &lambda(cx).url_domain;

@@ -10,8 +10,8 @@ use serde_json::{Value, json};
 
 use crate::codes;
 
-/// Checks that the subnets and the groups of a configuration exist and are of one VPC. Adds the id
-/// of that VPC to the configuration.
+/// Checks that the subnets and the groups of a configuration exist and belong to one VPC. Adds the
+/// id of that VPC to the configuration.
 pub(crate) async fn resolve(
     cx: &Context,
     kept: &mut BTreeMap<String, String>,

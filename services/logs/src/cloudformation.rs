@@ -106,7 +106,8 @@ fn of_group(job: &Job<'_>, name: String) -> Physical {
 async fn remove(job: &Job<'_>, operation: &str, member: &str) -> Result<(), Failure> {
     let group = job.handle("LogGroupName");
     if group.is_null() {
-        // The stack is from a release that did not keep the name. The resource goes with its group.
+        // The stack is from a release that did not store the name. The resource is deleted with its
+        // group.
         return Ok(());
     }
     let mut input = Map::new();
@@ -119,7 +120,8 @@ async fn stream(job: &Job<'_>) -> Result<Physical, Failure> {
     let name = job.name("LogStreamName", NAME_MAX);
     let input = json!({ "logGroupName": job.text("LogGroupName"), "logStreamName": name });
     match job.call(SERVICE, "CreateLogStream", input).await {
-        // A stream that the template names is another party's. The stack must not delete it later.
+        // An existing stream that the template names belongs to someone else. The stack must not
+        // delete it later.
         Err(failure) if failure.is_taken() && job.text("LogStreamName").is_none() => {}
         made => drop(made?),
     }
@@ -143,7 +145,7 @@ fn transformations(given: &Value) -> Value {
     given
 }
 
-/// Makes or changes a metric filter or a subscription.
+/// Creates or updates a metric filter or a subscription.
 async fn filter(job: &Job<'_>, operation: &str) -> Result<Physical, Failure> {
     let name = job.id_or_name("FilterName", NAME_MAX);
     let mut input = job.properties.clone();

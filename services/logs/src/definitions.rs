@@ -1,4 +1,4 @@
-//! PutQueryDefinition, DescribeQueryDefinitions, DeleteQueryDefinition: queries that users keep.
+//! PutQueryDefinition, DescribeQueryDefinitions, DeleteQueryDefinition: saved queries.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +15,7 @@ use crate::{
     QueryDefinition, QueryParameter, codes,
 };
 
-/// The most definitions of an account.
+/// The maximum number of definitions per account.
 const DEFINITIONS_MAX: u32 = 1_000;
 
 /// A definition. The document has its id.
@@ -28,7 +28,8 @@ struct Definition {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     parameters: Option<Vec<QueryParameter>>,
     modified_ms: u64,
-    /// The token of the request that made the definition. The same request again makes no other one.
+    /// The token of the request that created the definition. Repeating the request does not create
+    /// another one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     token: Option<String>,
 }

@@ -1,4 +1,4 @@
-//! Log events on their way to subscribers. Source:
+//! Delivery of log events to subscribers. Source:
 //! <https://docs.aws.amazon.com/AmazonCloudWatch/latest/logs/SubscriptionFilters.html>
 
 use std::time::Duration;
@@ -22,9 +22,9 @@ use super::errors::invalid;
 
 /// The principal of this service in policies.
 const PRINCIPAL: &str = "logs.amazonaws.com";
-/// The time for which a delivery is tried again, as on AWS.
+/// How long a delivery is retried, as on AWS.
 const TRIED: Duration = Duration::from_hours(24);
-/// The longest pause between two attempts. The first one is a second, and each pause doubles.
+/// The maximum delay between attempts. The first delay is a second, and each one doubles.
 const PAUSE_MAX_S: u64 = 300;
 
 /// A receiver of log events.
@@ -38,8 +38,7 @@ pub(super) struct Target {
 }
 
 impl Target {
-    /// Returns the service that receives: `lambda`, `kinesis`, `firehose`, or `logs` for a
-    /// destination.
+    /// Returns the receiving service: `lambda`, `kinesis`, `firehose`, or `logs` for a destination.
     pub(super) fn service(&self) -> &str {
         Arn::parts(&self.arn).service
     }
@@ -48,7 +47,7 @@ impl Target {
         Arn::parts(&self.arn).account
     }
 
-    /// Returns the name after the kind of the resource.
+    /// Returns the name after the resource type.
     pub(super) fn name(&self) -> &str {
         Arn::parts(&self.arn).typed().1
     }
@@ -60,11 +59,11 @@ pub(super) struct Owed {
     /// The name of the log group. A control message has none.
     pub(super) group: String,
     pub(super) target: Target,
-    /// The key that decides about the shard.
+    /// The partition key, which determines the shard.
     pub(super) key: String,
 }
 
-/// The document that subscribers get.
+/// The document that subscribers receive.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Message<'a> {
@@ -85,10 +84,10 @@ pub(super) struct MessageEvent<'a> {
 }
 
 impl Message<'_> {
-    /// Returns the document in the form of gzip.
+    /// Returns the gzipped document.
     pub(super) fn pack(&self) -> Bytes {
         let mut encoder = GzEncoder::new(Vec::new(), Compression::default());
-        // Nothing fails in memory, and all these values have a JSON form.
+        // Writing to memory cannot fail, and all these values serialize to JSON.
         let _ = serde_json::to_writer(&mut encoder, self);
         encoder.finish().unwrap_or_default().into()
     }
@@ -103,7 +102,7 @@ impl Owed {
     /// Returns the delivery of a document.
     ///
     /// # Errors
-    /// The details have no JSON form.
+    /// The details cannot be serialized to JSON.
     pub(super) fn delivery(&self, payload: Bytes) -> Result<Delivery, ApiError> {
         let details = Body::of(self);
         Ok(Delivery {
@@ -115,7 +114,7 @@ impl Owed {
     }
 }
 
-/// Makes an attempt of a delivery.
+/// Attempts a delivery.
 pub(super) fn attempt<'a>(cx: &'a Context, attempt: &'a Attempt) -> Delivering<'a> {
     Box::pin(async move {
         let owed = match attempt.details.read::<Owed>() {
@@ -165,8 +164,8 @@ async fn send(cx: &Context, owed: &Owed, content: &[u8]) -> Result<(), Failure> 
         .await
 }
 
-/// Checks that a target takes log events. A function is only asked for the permission. A stream gets
-/// a control message, as on AWS.
+/// Checks that a target accepts log events. For a function, only the permission is checked. A
+/// stream gets a control message, as on AWS.
 pub(super) async fn test(cx: &Context, owed: &Owed) -> Result<(), ApiError> {
     let target = &owed.target;
     if target.service() == "lambda" {

@@ -156,7 +156,7 @@ async fn find(cx: &Context, target: &Target) -> Result<(Context, Option<Destinat
     Ok((owner, found.map(|found| found.value)))
 }
 
-/// Checks that the caller may subscribe to a destination. Its policy decides about other accounts.
+/// Checks that the caller may subscribe to a destination. Its policy authorizes other accounts.
 pub(super) async fn check_subscriber(cx: &Context, target: &Target) -> Result<(), ApiError> {
     let (owner, destination) = find(cx, target).await?;
     let destination = destination.ok_or_else(missing)?;
@@ -180,7 +180,7 @@ pub(super) async fn check_subscriber(cx: &Context, target: &Target) -> Result<()
     }
 }
 
-/// Returns the receiver of log events itself, and its owner.
+/// Returns the final receiver of log events, and its owner.
 ///
 /// # Errors
 /// The target is a destination that does not exist.

@@ -5,7 +5,7 @@ use crate::codes;
 use hearth_aws_protocol::ApiError;
 use hearth_core::error::{Error, ErrorCode};
 
-/// Translates an error of the core to AWS's.
+/// Translates a core error to an AWS error.
 pub(super) fn of_core(error: impl Into<Error>) -> ApiError {
     let error: Error = error.into();
     let code = match error.code {
@@ -19,7 +19,7 @@ pub(super) fn of_core(error: impl Into<Error>) -> ApiError {
         ErrorCode::ResourceConflict => codes::OPERATION_ABORTED,
         ErrorCode::Throttled => codes::THROTTLING,
         ErrorCode::Unavailable => codes::SERVICE_UNAVAILABLE,
-        // These codes belong to functions and entities alone.
+        // These codes apply only to functions and entities.
         ErrorCode::CodeSigningConfigNotFound
         | ErrorCode::CodeStorageExceeded
         | ErrorCode::CodeVerificationFailed
@@ -42,13 +42,13 @@ pub(super) fn invalid(text: impl Into<String>) -> ApiError {
     ApiError::new(codes::INVALID_PARAMETER, text)
 }
 
-/// Returns the error for a missing group, with AWS's text.
+/// Returns the error for a missing group, with AWS's message.
 pub(super) fn no_group() -> ApiError {
     let text = "The specified log group does not exist.";
     ApiError::new(codes::RESOURCE_NOT_FOUND, text)
 }
 
-/// Returns the error for a missing stream, with AWS's text.
+/// Returns the error for a missing stream, with AWS's message.
 pub(super) fn no_stream() -> ApiError {
     let text = "The specified log stream does not exist.";
     ApiError::new(codes::RESOURCE_NOT_FOUND, text)

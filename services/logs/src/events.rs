@@ -90,8 +90,8 @@ async fn check_stream(cx: &Context, group: &Group, stream: &StreamName) -> Resul
     find(&group.streams(cx, stream.as_str()).await?, stream)
 }
 
-/// Refuses names of missing streams. A stream with events on the page exists. A stream may also be
-/// at a worker that does not answer.
+/// Rejects names of missing streams. A stream with events on the page exists. A stream may also be
+/// on a worker that does not respond.
 async fn check_named(
     cx: &Context,
     group: &Group,
@@ -133,7 +133,7 @@ fn common_prefix<'a>(first: &'a str, last: &str) -> &'a str {
 }
 
 /// Checks that a stream exists. It does if one worker has it. It does not if all workers have
-/// answered and none has it.
+/// responded and none has it.
 fn find(listed: &Listed<FoundStream>, stream: &StreamName) -> Result<(), ApiError> {
     if listed.found.iter().any(|found| found.name == *stream) {
         Ok(())
@@ -144,10 +144,11 @@ fn find(listed: &Listed<FoundStream>, stream: &StreamName) -> Result<(), ApiErro
     }
 }
 
-/// Ends a page at the present time if it would reach into the future. Workers are read one after
-/// the other. Without this end, a page could have an event of one worker but miss an earlier event
-/// of another. The workers first write their buffered events. The last lines of an invocation get
-/// their time only then, and a client that has the invocation's answer must see these lines.
+/// Caps a page at the current time if it would reach into the future. Workers are read one after
+/// the other, so without this cap a page could contain an event from one worker but miss an earlier
+/// event from another. The workers first flush their buffered events. The last lines of an
+/// invocation get their timestamp only then, and a client that has received the invocation's
+/// response must see these lines.
 async fn until_now(
     cx: &Context,
     group: &Group,
@@ -196,7 +197,7 @@ pub(super) async fn filter(
         streams: &streams,
         bounds,
         is_ascending: query.is_ascending(),
-        // One event more is read, at which the next page begins.
+        // One extra event is read; the next page starts at it.
         count: PAGE_MAX_EVENTS + 1,
         ingested_from_ms: group.deleted_ms(),
     };
@@ -210,7 +211,7 @@ pub(super) async fn filter(
     }
     let looked_at = found.events.len() - usize::from(found.is_cut);
     let deleted = group.deleted_streams();
-    // A pattern may take long over megabytes.
+    // Matching a pattern against megabytes may be slow.
     let page = blocking::run(move || {
         let is_deleted = |event: &LogEvent| {
             let before = deleted.get(&event.stream);

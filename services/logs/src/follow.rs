@@ -1,8 +1,8 @@
-//! The reading of new log events for metric filters and subscriptions.
+//! Reads new log events for metric filters and subscriptions.
 //!
-//! One gateway reads for an account, and says every few seconds that it is still there. If it is
-//! silent, another one goes on from the stored place. So no event is lost, and events are passed on
-//! twice only if a gateway is lost. An event is passed on within a day.
+//! One gateway reads for each account, and sends a heartbeat every few seconds. If it goes silent,
+//! another one resumes from the stored position. So no event is lost, and events are forwarded
+//! twice only if a gateway is lost. An event is forwarded within a day.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::{Pin, pin};
@@ -35,38 +35,38 @@ use crate::codes;
 
 /// The name of the document with the reader of an account.
 const DOCUMENT: &str = "reader";
-/// The pause between two looks at all accounts, and between two questions to the workers.
+/// The interval between checks of all accounts, and between queries to the workers.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// The time between two signs of life.
+/// The heartbeat interval.
 const BEAT_EVERY: Duration = Duration::from_secs(3);
 /// The number of checks after which a silent gateway counts as lost.
 const SILENT_LOOKS: u32 = 10;
-/// The age at which events are not passed on any more.
+/// The age at which events are no longer forwarded.
 const DAY_MS: u64 = 86_400_000;
-/// The events of a round after which the next round begins at once.
+/// The number of events in a round after which the next round starts immediately.
 const MANY: usize = 1_000;
-/// The workers that are read at the same time. Each answer has some megabytes.
+/// The number of workers read concurrently. Each response is a few megabytes.
 const WORKERS_AT_ONCE: usize = 4;
-/// The subscribers that get documents at the same time.
+/// The number of subscribers that receive documents concurrently.
 const AT_ONCE: usize = 16;
 /// The longest wait for a subscriber. After that, the message log delivers the documents.
 const SEND_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The place up to which a worker's events are passed on.
+/// The position up to which a worker's events have been forwarded.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 struct Place {
     after: u64,
     at_ms: u64,
 }
 
-/// The gateway that reads for an account, and the places that it has reached.
+/// The gateway that reads for an account, and the positions that it has reached.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Reading {
     /// The random id of the gateway's process. Empty: no gateway reads.
     owner: String,
-    /// The number of signs of life.
+    /// The heartbeat counter.
     beat: u64,
-    /// The places by the id of the worker.
+    /// The positions by worker id.
     workers: BTreeMap<u64, Place>,
 }
 
@@ -93,20 +93,20 @@ fn accounts(cx: &Context) -> BTreeSet<AccountId> {
         .collect()
 }
 
-/// Returns the clients for the workers, unless this node has none or ends.
+/// Returns the clients for the workers, unless this node has none or is shutting down.
 fn readers(cx: &Context) -> Option<&LogReaders> {
     let readers = cx.platform.parts().get::<LogReaders>();
     readers.filter(|readers| !readers.drain.is_on())
 }
 
-/// Reads for accounts until the gateway ends.
+/// Reads for accounts until the gateway exits.
 pub(super) fn work(cx: Context) -> Working {
     Box::pin(async move {
         let me = cx.uuid();
         let mut running: FuturesUnordered<Pin<Box<dyn Future<Output = AccountId> + Send>>> =
             FuturesUnordered::new();
         let mut own: BTreeSet<AccountId> = BTreeSet::new();
-        // The number of looks since the reader of an account gave the last sign of life.
+        // The number of checks since the last heartbeat of an account's reader.
         let mut silent: BTreeMap<AccountId, (u64, u32)> = BTreeMap::new();
         loop {
             let accounts = match readers(&cx) {
@@ -146,7 +146,7 @@ pub(super) fn work(cx: Context) -> Working {
     })
 }
 
-/// Begins to read for an account, unless another gateway was faster.
+/// Takes over reading for an account, unless another gateway was faster.
 async fn take(cx: &Context, beat: u64, me: &str) -> Result<bool, ApiError> {
     let mut plan = cx.plan();
     match cx.get::<Reading>(DOCUMENT).await? {
@@ -196,7 +196,7 @@ async fn follow(cx: Context, me: String) -> AccountId {
     cx.account().clone()
 }
 
-/// Gives signs of life. Returns when another gateway reads.
+/// Sends heartbeats. Returns when another gateway has taken over.
 async fn beat(cx: &Context, me: &str) {
     loop {
         cx.platform.wait(BEAT_EVERY).await;
@@ -216,7 +216,7 @@ async fn read_on(cx: &Context, me: &str) {
         let filters = Filters::of(cx.platform.mirror(), cx.account());
         let readers = readers(cx).filter(|_| !filters.groups().is_empty());
         let Some(readers) = readers else {
-            // Another gateway may begin at once.
+            // Another gateway may take over immediately.
             drop(change(cx, me, |reading| reading.owner.clear()).await);
             return;
         };
@@ -231,7 +231,7 @@ async fn read_on(cx: &Context, me: &str) {
     }
 }
 
-/// Stores the places of the workers. Returns whether this gateway still reads the events.
+/// Stores the positions of the workers. Returns whether this gateway still reads the events.
 async fn keep(cx: &Context, me: &str, workers: &BTreeMap<u64, Place>) -> bool {
     loop {
         let store = |reading: &mut Reading| reading.workers.clone_from(workers);
@@ -242,7 +242,7 @@ async fn keep(cx: &Context, me: &str, workers: &BTreeMap<u64, Place>) -> bool {
     }
 }
 
-/// Reads the new events of all workers once, and passes them on. Returns their number.
+/// Reads the new events of all workers once, and forwards them. Returns their number.
 async fn round(
     cx: &Context,
     (readers, filters): (&LogReaders, &Arc<Filters>),
@@ -291,23 +291,24 @@ async fn round(
     count
 }
 
-/// Adds minutes to others. One matching event decides about a minute.
+/// Merges per-minute results. One matching event is enough to mark a minute as matched.
 fn merge(minutes: &mut BTreeMap<Minute, bool>, more: BTreeMap<Minute, bool>) {
     for (minute, is_matched) in more {
         *minutes.entry(minute).or_default() |= is_matched;
     }
 }
 
-/// The answer of one worker.
+/// The result for one worker.
 struct Done {
     worker: u64,
-    /// The place up to which all events are passed on. `None`: the next round tries them again.
+    /// The position up to which all events have been forwarded. `None`: the next round retries
+    /// them.
     until: Option<u64>,
     count: usize,
     minutes: BTreeMap<Minute, bool>,
 }
 
-/// Reads the new events of a worker, and passes them on.
+/// Reads the new events of a worker, and forwards them.
 async fn follow_worker(
     cx: &Context,
     filters: &Arc<Filters>,
@@ -329,7 +330,7 @@ async fn follow_worker(
         }
     };
     let count = events.len();
-    // A filter that was made during the read must get the events after it.
+    // A filter that was created during the read must get the events after it.
     if count > 0 && Filters::marks(cx.platform.mirror(), cx.account()) != filters.marks {
         return nothing;
     }
@@ -347,7 +348,7 @@ async fn follow_worker(
     }
 }
 
-/// Reads the new events of a worker. They are few enough to be in memory. Subscribers may be slow,
+/// Reads the new events of a worker. They are few enough to fit in memory. Subscribers may be slow,
 /// and the worker does not wait for them.
 async fn read(
     mut reader: Reader,
@@ -374,7 +375,7 @@ async fn pass_on(
     events: Vec<pb::TailedLogEvent>,
 ) -> Result<BTreeMap<Minute, bool>, ApiError> {
     let (filters, owner) = (Arc::clone(filters), cx.account().to_string());
-    // Patterns may take long over megabytes.
+    // Matching patterns against megabytes may be slow.
     let sifting = blocking::run(move || {
         let mut groups: BTreeMap<GroupName, Vec<LogEvent>> = BTreeMap::new();
         for event in events {
@@ -405,8 +406,8 @@ async fn pass_on(
     Ok(minutes)
 }
 
-/// Sends the documents of a subscriber in their order. Returns the number of those that the message
-/// log refuses, because too many wait for this subscriber already. The others get theirs.
+/// Sends a subscriber's documents in order. Returns how many the message log rejects because too
+/// many are already queued for this subscriber. Other subscribers are unaffected.
 async fn send(cx: &Context, parcel: &Parcel, is_slow: &AtomicBool) -> usize {
     let mut lost = 0;
     for document in &parcel.documents {

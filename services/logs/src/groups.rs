@@ -50,7 +50,7 @@ pub(super) async fn create(cx: &Context, input: CreateLogGroupRequest) -> Result
 
 pub(super) async fn delete(cx: &Context, input: DeleteLogGroupRequest) -> Result<(), ApiError> {
     let name = named(&input.log_group_name)?;
-    // A later group of this name has no filters.
+    // A later group with this name must not inherit the filters.
     remove_all::<MetricFilter>(cx, &name).await?;
     remove_all::<Subscription>(cx, &name).await?;
     let deleted = settings::change(cx, name.clone(), LogGroupChange::Delete).await?;
@@ -62,7 +62,7 @@ pub(super) async fn delete(cx: &Context, input: DeleteLogGroupRequest) -> Result
     Ok(())
 }
 
-/// Removes the documents of a group with names that begin with the group's.
+/// Removes a group's documents, whose names start with the group's name.
 async fn remove_all<T: Stored>(cx: &Context, group: &GroupName) -> Result<(), ApiError> {
     let mut names = Vec::new();
     cx.each::<T>(&format!("{group}:"), |found| names.push(found.name))
@@ -96,7 +96,7 @@ pub(super) async fn delete_retention(
     Ok(())
 }
 
-/// A group in the form of DescribeLogGroups.
+/// A group in the format of DescribeLogGroups.
 #[derive(Debug)]
 struct Row {
     name: GroupName,
@@ -153,7 +153,7 @@ fn filters(cx: &Context, group: &GroupName) -> i32 {
     i32::try_from(filters.len()).unwrap_or(i32::MAX)
 }
 
-/// Whether a name fits one of the alternatives in a pattern: "Use ^ to match log group names by
+/// Whether a name matches one of the alternatives in a pattern: "Use ^ to match log group names by
 /// prefix. For a substring match, specify the string to match."
 fn fits(name: &str, pattern: &str) -> bool {
     pattern.split('|').any(|one| match one.strip_prefix('^') {
@@ -219,7 +219,7 @@ fn identified(
         .map(Some)
 }
 
-/// Returns all groups: those with settings at the controllers, and those with events at the
+/// Returns all groups: those with settings on the controllers, and those with events on the
 /// workers.
 async fn rows(cx: &Context) -> Result<BTreeMap<GroupName, Row>, ApiError> {
     let account = cx.account();

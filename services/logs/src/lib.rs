@@ -1,15 +1,15 @@
-//! Amazon CloudWatch Logs: the lines of functions, and the events that clients send.
+//! Amazon CloudWatch Logs: function output, and the events that clients send.
 //!
-//! The controllers keep the settings of groups as documents. Each worker keeps the events of its
-//! own invocations and a part of the clients' events, so requests for events go to all workers
+//! The controllers store group settings as documents. Each worker stores the events of its own
+//! invocations and some of the clients' events, so requests for events go to all workers
 //! (`workers`, `merge`).
 //!
 //! - `groups`, `streams`, `events`, `put`, `live_tail`, `policies`: the handlers, by topic.
-//! - `settings`: the documents of groups. The rules are in `hearth_core::logs`.
-//! - `metric_filters` and `subscriptions` have the filters of groups. `follow` reads new events for
-//!   them, `sift` and `measure` are their rules, and `deliver` sends events to subscribers.
-//! - `queries` and `definitions` have the requests of Insights, `searches` runs its queries, and
-//!   `insights` is its language.
+//! - `settings`: the group documents. The rules are in `hearth_core::logs`.
+//! - `metric_filters` and `subscriptions` manage the filters of groups. `follow` reads new events
+//!   for them, `sift` and `measure` evaluate them, and `deliver` sends events to subscribers.
+//! - `queries` and `definitions` handle the Insights requests, `searches` runs its queries, and
+//!   `insights` implements its language.
 //! - `destinations` and `vended`: receivers of logs from other accounts and services.
 
 mod cloudformation;
@@ -58,7 +58,7 @@ static MODEL: LazyLock<Model> = LazyLock::new(|| {
     Model::read(include_str!("../model.json")).refusing_with(codes::INVALID_PARAMETER)
 });
 
-/// Returns the service with its operations and their handlers. The node must have the part
+/// Returns the service with its operations and their handlers. The node must have the component
 /// [`LogReaders`].
 pub fn service() -> Service {
     let service = Service::new(&MODEL, resources::resources)
@@ -96,7 +96,7 @@ pub fn service() -> Service {
     lacking(with_deliveries(with_queries(with_filters(service))))
 }
 
-/// Adds the filters of groups, and their receivers.
+/// Adds the operations on group filters and their destinations.
 fn with_filters(service: Service) -> Service {
     service
         .on(metric_filters::put)
@@ -152,7 +152,7 @@ fn with_deliveries(service: Service) -> Service {
         .on(vended::delete_delivery)
 }
 
-/// Names the reasons for missing operations.
+/// Registers the reasons why some operations are not supported.
 fn lacking(service: Service) -> Service {
     service
         .lacking(
@@ -177,14 +177,14 @@ fn lacking(service: Service) -> Service {
         )
 }
 
-/// Does the work of each gateway that never ends.
+/// Runs each gateway's background tasks, which never exit.
 fn work(cx: Context) -> Working {
     Box::pin(async move {
         join(follow::work(cx.clone()), searches::work(cx)).await;
     })
 }
 
-/// Forgets old streams and queries of an account.
+/// Deletes old streams and queries of an account.
 fn keep_up(cx: &Context) -> Kept<'_> {
     Box::pin(async move {
         put::forget(cx).await?;
@@ -192,8 +192,8 @@ fn keep_up(cx: &Context) -> Kept<'_> {
     })
 }
 
-/// Checks the constraints of an input. The operations on deliveries have a code of their own for
-/// broken ones, and an order of their own for formats.
+/// Checks the constraints of an input. The delivery operations have their own error code for
+/// violations, and their own order for formats.
 fn validate(operation: &'static Operation, members: &Members) -> Result<(), ApiError> {
     MODEL.check(operation, members).map_err(|error| {
         let is_other = operation.name.contains("Delivery") || operation.name.contains("Deliveries");

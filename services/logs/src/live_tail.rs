@@ -1,4 +1,4 @@
-//! StartLiveTail: new log events, in one update each second. The workers send events as they write
+//! StartLiveTail: new log events, in one update per second. The workers send events as they write
 //! them. If a client is too slow, the workers have to wait and drop events, so no buffer grows
 //! here.
 
@@ -34,15 +34,15 @@ use super::{settings, workers};
 /// The number of updates in a session.
 const UPDATES: u64 = TAIL_SESSION_MS / TAIL_PERIOD_MS;
 
-/// The maximum bytes of messages that are kept for one second.
+/// The maximum bytes of messages that are buffered for one second.
 const UPDATE_BYTES: usize = 4 << 20;
 
-/// A message from a worker. It is a part of the events, or `None` at the end.
+/// A message from a worker: a chunk of events, or `None` at the end.
 type TailMessage = (NodeId, Option<pb::LogTailPart>);
 type Tail = Pin<Box<dyn Stream<Item = TailMessage> + Send>>;
 type Opening = Pin<Box<dyn Future<Output = (NodeId, Option<Tail>)> + Send>>;
 
-/// The events of the present second.
+/// The events of the current second.
 #[derive(Default)]
 struct Second {
     events: Vec<LiveTailSessionLogEvent>,
@@ -52,7 +52,7 @@ struct Second {
     matched: usize,
 }
 
-/// A session while its client listens.
+/// A session with a connected client.
 struct Session {
     cx: Context,
     _seat: SessionSlot,
@@ -68,7 +68,7 @@ struct Session {
     is_over: bool,
 }
 
-/// Opens a session. The answer ends with it.
+/// Opens a session. The response lasts as long as the session.
 pub(super) async fn start(cx: &Context, input: StartLiveTailRequest) -> Result<Events, ApiError> {
     let texts = |list: &Option<Vec<String>>| list.clone().unwrap_or_default();
     let (groups, names) = (
@@ -147,7 +147,7 @@ impl Session {
                 Some((id, tail)) = self.opening.next() => self.opened(id, tail),
                 Some((id, part)) = self.tails.next() => match part {
                     Some(part) => self.take(part),
-                    // The stream is opened again with the next second.
+                    // The stream is reopened in the next second.
                     None => drop(self.heard.remove(&id)),
                 },
             }
@@ -208,7 +208,7 @@ impl Session {
         }
     }
 
-    /// Opens streams to workers that are new or have returned.
+    /// Opens streams to workers that are new or have reconnected.
     fn listen_to_new(&mut self) {
         for reader in workers(&self.cx).readers() {
             if self.heard.insert(reader.id) {

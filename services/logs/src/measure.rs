@@ -1,4 +1,4 @@
-//! The values that metric filters take from log events. Source:
+//! The values that metric filters extract from log events. Source:
 //! <https://docs.aws.amazon.com/AmazonCloudWatch/latest/logs/MonitoringLogData.html>
 
 use std::collections::BTreeMap;
@@ -20,7 +20,7 @@ enum Source {
     Field(String),
 }
 
-/// A metric filter that is ready to count.
+/// A compiled metric filter.
 #[derive(Clone, Debug)]
 pub(super) struct Counter {
     pattern: Pattern,
@@ -29,7 +29,7 @@ pub(super) struct Counter {
     dimensions: BTreeMap<String, String>,
     metric: Metric,
     unit: String,
-    /// The value of minutes with events of which none matches.
+    /// The value for minutes that have events but no match.
     default: Option<f64>,
 }
 
@@ -38,17 +38,17 @@ pub(super) struct Counter {
 pub(super) enum Counted {
     /// The event does not match.
     Other,
-    /// The event matches, but its value is no number, or a dimension is missing.
+    /// The event matches, but its value is not a number, or a dimension is missing.
     Unfit,
     /// The event has a value.
     Value(Point),
 }
 
 impl Counter {
-    /// Prepares a filter.
+    /// Compiles a filter.
     ///
     /// # Errors
-    /// The text says why the filter is not valid.
+    /// The message says why the filter is not valid.
     pub(super) fn new(pattern: &str, given: &MetricTransformation) -> Result<Self, String> {
         let pattern = Pattern::parse(pattern).map_err(|error| error.to_string())?;
         let value = given.metric_value.as_str();
@@ -101,7 +101,7 @@ impl Counter {
         let references: Vec<&str> = self.dimensions.values().map(String::as_str).collect();
         let found = self.pattern.extract(message, &references);
         let dimensions = self.dimensions.keys().zip(found);
-        // CloudWatch takes no other values.
+        // CloudWatch accepts no other values.
         let dimensions = dimensions.map(|(name, value)| {
             let value = value.filter(|value| embedded::is_name(value, 1_024))?;
             Some((name.clone(), value))
@@ -148,7 +148,7 @@ impl Counter {
     }
 }
 
-/// Returns the begin of a time's minute, in seconds.
+/// Returns the start of the minute that contains a time, in seconds.
 pub(super) fn minute_s(at_ms: u64) -> u64 {
     let at_s = at_ms / 1_000;
     at_s - at_s % MINUTE_S

@@ -1,6 +1,6 @@
-//! The events of several workers in one order. Each worker sends its events in parts and in order.
-//! No more than one part of each worker is held. So the cost of a page depends on the page, and not
-//! on the number of stored events.
+//! Merges the events of several workers into one ordered sequence. Each worker sends its events in
+//! order, in chunks. At most one chunk per worker is held. So the cost of a page depends on the
+//! page, not on the number of stored events.
 
 use crate::codes;
 use std::collections::VecDeque;
@@ -20,7 +20,7 @@ use super::workers::{DEADLINE, Reader, late, missing, of_streams};
 /// The maximum bytes of events that are read for one page, counted as for limits.
 const LOOKED_AT_BYTES: usize = 8 << 20;
 
-/// The events that a request wants.
+/// Selects the events to read.
 #[derive(Debug)]
 pub(super) struct Wanted<'a> {
     pub(super) account: &'a AccountId,
@@ -77,10 +77,10 @@ pub(super) struct Found {
 struct Source {
     id: NodeId,
     buffer: VecDeque<LogEvent>,
-    /// The stream of further parts.
+    /// The stream of further chunks.
     parts: Option<Streaming<pb::LogEventsPart>>,
-    /// Whether the stream broke off, or the worker was too busy to begin. Then the worker's further
-    /// events are not known.
+    /// Whether the stream was interrupted, or the worker was too busy to start it. The worker's
+    /// remaining events are then unknown.
     is_broken: bool,
 }
 
@@ -102,7 +102,7 @@ impl Source {
         }
     }
 
-    /// Reads parts until the buffer has the next event, or there are no more events.
+    /// Reads chunks until the buffer has the next event, or there are no more events.
     async fn fill(&mut self) {
         while self.buffer.is_empty()
             && let Some(parts) = &mut self.parts
@@ -134,7 +134,7 @@ impl Source {
     }
 }
 
-/// Whether a worker that did not begin to answer is connected and may answer at the next try.
+/// Whether a worker that did not start responding is connected and may respond on a retry.
 fn is_busy(status: &Status) -> bool {
     matches!(
         status.code(),
@@ -155,8 +155,8 @@ fn next(heads: impl Iterator<Item = Option<Position>>, is_ascending: bool) -> Op
 }
 
 /// Reads from all workers until there are enough events. A worker that is not connected is ignored.
-/// A busy worker, or one that breaks off, is an error: the token for the next page would skip its
-/// events.
+/// A busy worker, or one whose stream is interrupted, is an error: the token for the next page
+/// would skip its events.
 pub(super) async fn read(readers: Vec<Reader>, wanted: &Wanted<'_>) -> Result<Found, ApiError> {
     let request = pb::ReadLogEventsRequest {
         account: wanted.account.to_string(),

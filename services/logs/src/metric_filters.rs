@@ -37,11 +37,11 @@ impl Stored for MetricFilter {
     const KIND: &'static str = "logs/metric-filter";
 }
 
-/// A metric filter as readers of new events need it.
+/// The view of a metric filter that readers of new events need.
 #[derive(Debug)]
 pub(super) struct Counting {
     pub(super) since_ms: u64,
-    /// The prepared filter. `None`: a later release wrote it.
+    /// The compiled filter. `None`: a later release wrote it.
     pub(super) counter: Option<Counter>,
 }
 
@@ -189,7 +189,7 @@ pub(super) async fn test(
     let pattern = Pattern::parse(&input.filter_pattern);
     let pattern = pattern.map_err(of_core)?;
     let messages = input.log_event_messages;
-    // A pattern may take long over megabytes.
+    // Matching a pattern against megabytes may be slow.
     let matches = blocking::run(move || matches(&pattern, messages)).await;
     let matches = matches.map_err(|error| ApiError::internal_failure(error.to_string()))?;
     Ok(TestMetricFilterResponse {

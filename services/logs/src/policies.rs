@@ -1,5 +1,6 @@
 //! Resource policies: PutResourcePolicy, DescribeResourcePolicies, DeleteResourcePolicy. They are
-//! kept and shown, and have no effect: Hearth's own services write to all groups of their account.
+//! stored and returned, but have no effect: Hearth's own services write to all groups of their
+//! account.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +19,7 @@ use crate::{
 
 /// "An account can have up to 10 resource policies per AWS Region."
 const POLICIES_MAX: u32 = 10;
-/// Policies in a page.
+/// The number of policies per page.
 const PAGE: i32 = 50;
 
 /// A policy. The document has the policy's name.

@@ -1,11 +1,11 @@
 //! CreateLogStream, DeleteLogStream and PutLogEvents: the events of clients, such as log agents and
 //! other services.
 //!
-//! One worker keeps the events of a request, in the store that also has the output of functions. So
-//! they have the same bounds, retention and readers. A worker's answer means that the events are in
-//! its files; its disk has them a second later.
+//! One worker stores the events of a request, in the store that also has the output of functions.
+//! So they have the same limits, retention and readers. A worker's response means that the events
+//! are in its files; they reach its disk a second later.
 //!
-//! A document names a stream that has no events yet, or to which clients write. It is kept for a
+//! A document records a stream that has no events yet, or to which clients write. It is kept for a
 //! day, and a stream with events exists without it. Source:
 //! <https://docs.aws.amazon.com/AmazonCloudWatchLogs/latest/APIReference/API_PutLogEvents.html>
 
@@ -35,14 +35,14 @@ const HOUR_MS: u64 = 3_600_000;
 const DAY_MS: u64 = 24 * HOUR_MS;
 /// "The maximum batch size is 1,048,576 bytes."
 const BATCH_MAX_BYTES: usize = 1_048_576;
-/// The streams without events in a group. The limit is Hearth's own, since every controller keeps
-/// them in memory.
+/// The maximum number of empty streams per group. The limit is Hearth's own, since every controller
+/// keeps them in memory.
 const EMPTY_STREAMS_MAX: u32 = 10_000;
 
-/// The number of documents that are removed at once: after some minutes, the next ones are.
+/// The maximum number of documents removed in one run. The next run is a few minutes later.
 const FORGOTTEN_MAX: usize = 100 * TRANSACTION_MAX;
 
-/// A stream that a request made. The name of the document is `GROUP:STREAM`.
+/// A stream that a request created. The name of the document is `GROUP:STREAM`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Created {
     pub(super) created: UnixMs,
@@ -59,7 +59,7 @@ impl Created {
     }
 }
 
-/// Returns the streams of a group that requests made, if their names begin with `prefix`.
+/// Returns the streams of a group that requests created, if their names start with `prefix`.
 pub(super) async fn created(
     cx: &Context,
     group: &Group,
@@ -77,7 +77,7 @@ pub(super) async fn created(
     Ok(all)
 }
 
-/// Whether a request made the stream.
+/// Whether a request created the stream.
 pub(super) async fn is_created(
     cx: &Context,
     group: &Group,
@@ -134,7 +134,7 @@ pub(super) async fn delete(cx: &Context, input: DeleteLogStreamRequest) -> Resul
     Ok(())
 }
 
-/// Writes the document of a stream. Returns `false` if there is one.
+/// Writes the document of a stream. Returns `false` if it already exists.
 async fn note(cx: &Context, group: &Group, stream: &StreamName) -> Result<bool, ApiError> {
     let document = format!("{}:{stream}", group.name);
     let now = UnixMs(cx.platform.unix_ms());
@@ -207,9 +207,9 @@ fn check(events: &[(u64, String)]) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// Removes the events that a log group does not take: "None of the log events in the batch can be
+/// Removes the events that a log group does not accept: "None of the log events in the batch can be
 /// more than 2 hours in the future", "more than 14 days in the past", or "from earlier than the
-/// retention period". The indexes are those of AWS's answer.
+/// retention period". The indexes are as in AWS's response.
 fn accepted(
     events: &mut Vec<(u64, String)>,
     now_ms: u64,
@@ -250,7 +250,7 @@ pub(super) async fn put(
             group.check(cx).await?;
             return Err(no_stream());
         }
-        // The next request need not ask the workers. A full group has no room for the document.
+        // The next request need not query the workers. A full group has no room for the document.
         let _ = note(cx, &group, &stream).await;
     }
     let now_ms = cx.platform.unix_ms();
@@ -276,8 +276,8 @@ pub(super) async fn put(
     })
 }
 
-/// Has one worker keep the events. A stream prefers the same worker each time, and the others
-/// follow in an order of its own.
+/// Has one worker store the events. A stream prefers the same worker each time, and falls back to
+/// the others in a stream-specific order.
 async fn append(cx: &Context, mut request: pb::AppendLogEventsRequest) -> Result<(), ApiError> {
     let mut readers = workers(cx).readers();
     let rank = |id: NodeId| {
@@ -298,7 +298,7 @@ async fn append(cx: &Context, mut request: pb::AppendLogEventsRequest) -> Result
                 request.events.drain(..accepted);
             }
             Ok(Err(status)) => warn!(worker = %reader.id, %status, "a worker took no log events"),
-            // The worker may have the events already, but a lost event is worse than a double one.
+            // The worker may have the events already, but a lost event is worse than a duplicate.
             Err(_) => warn!(worker = %reader.id, "a worker did not take log events in time"),
         }
     }

@@ -26,13 +26,13 @@ use crate::{
 
 /// "You can include up to 50 log groups."
 const GROUPS_MAX: usize = 50;
-/// The time for which a query is known, and the number of queries that are known for so long. The
-/// limits are Hearth's own.
+/// How long a query is retained, and how many queries are retained for that long. The limits are
+/// Hearth's own.
 const KEPT_MS: u64 = 86_400_000;
 const KEPT_MAX: usize = 2_000;
-/// The most known queries. Every few minutes, those above the other number are forgotten.
+/// The hard limit on stored queries. Every few minutes, those above the lower limit are deleted.
 const QUERIES_MAX: u32 = 5_000;
-/// The span in which GetLogGroupFields looks for events, and their number.
+/// The time range in which GetLogGroupFields searches for events, and how many it reads.
 const FIELDS_MS: u64 = 16 * 60_000;
 const FIELDS_EVENTS: usize = 1_000;
 
@@ -58,7 +58,7 @@ impl Status {
     }
 }
 
-/// The question of a query.
+/// The parameters of a query.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Asked {
     pub(super) groups: Vec<GroupName>,
@@ -66,7 +66,7 @@ pub(super) struct Asked {
     pub(super) from_ms: u64,
     /// The last millisecond.
     pub(super) to_ms: u64,
-    /// The most results.
+    /// The maximum number of results.
     pub(super) limit: usize,
 }
 
@@ -82,7 +82,7 @@ impl Stored for Known {
     const KIND: &'static str = "logs/query";
 }
 
-/// Returns the refusal of a query, with the place of its fault.
+/// Returns the error for a malformed query, with the position of the problem.
 pub(super) fn malformed(text: &str, fault: &Malformed) -> ApiError {
     let before = text.get(..fault.at).unwrap_or(text);
     let line = before.matches('\n').count() + 1;
@@ -91,7 +91,7 @@ pub(super) fn malformed(text: &str, fault: &Malformed) -> ApiError {
     ApiError::new(codes::MALFORMED_QUERY, text)
 }
 
-/// Returns the groups of a query, which exist.
+/// Returns the groups of a query, and checks that they exist.
 async fn groups(cx: &Context, input: &StartQueryRequest) -> Result<Vec<GroupName>, ApiError> {
     let one: Vec<&String> = input.log_group_name.iter().collect();
     let names = input.log_group_names.iter().flatten().collect::<Vec<_>>();
@@ -187,13 +187,13 @@ fn no_query() -> ApiError {
     ApiError::new(codes::RESOURCE_NOT_FOUND, text)
 }
 
-/// Whether a client has stopped a query, maybe at another gateway.
+/// Whether a client has stopped a query, possibly through another gateway.
 pub(super) async fn is_stopped(cx: &Context, id: &str) -> bool {
     let known = cx.get::<Known>(id).await;
     known.is_ok_and(|known| known.is_none_or(|one| one.value.status == Status::Cancelled))
 }
 
-/// Notes the end of a query that this gateway has run.
+/// Records the completion of a query that this gateway ran.
 pub(super) async fn ended(cx: &Context, id: &str, status: Status) {
     let noted = cx.update::<Known, _>(id, |found| {
         if !found.value.status.is_ended() {
@@ -201,7 +201,8 @@ pub(super) async fn ended(cx: &Context, id: &str, status: Status) {
         }
         Ok(())
     });
-    // Without the note, the query seems to run until it is forgotten. Its results are not affected.
+    // Without this record, the query appears to be running until it is deleted. Its results are not
+    // affected.
     drop(noted.await);
 }
 
@@ -329,7 +330,7 @@ fn shown(id: String, known: &Known) -> QueryInfo {
     }
 }
 
-/// Forgets old queries.
+/// Deletes old queries.
 pub(super) async fn forget(cx: &Context) -> Result<(), ApiError> {
     let end_ms = cx.platform.unix_ms().saturating_sub(KEPT_MS);
     let mut all = Vec::new();
@@ -407,7 +408,7 @@ pub(super) async fn group_fields(
     let found = workers(cx).read(&wanted).await?.events.into_iter();
     let events = found.map(|event| searches::of_log(&group.name, "", event));
     let events = events.collect();
-    // Some megabytes of JSON take a while.
+    // Parsing megabytes of JSON is slow.
     let shares = blocking::run(move || searches::shares(events)).await;
     let shares = shares.map_err(|error| ApiError::internal_failure(error.to_string()))?;
     let fields = shares.into_iter().map(|(name, percent)| LogGroupField {

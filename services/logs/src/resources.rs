@@ -1,4 +1,4 @@
-//! The resources that policies are asked about: the ARN of the operation's group or stream.
+//! The resources that policies are evaluated for: the ARN of the operation's group or stream.
 
 use hearth_aws_protocol::ApiError;
 use hearth_aws_protocol::model::Operation;
@@ -14,7 +14,7 @@ use crate::errors::{invalid, of_core};
 use crate::vended::DeliveryDestination;
 use crate::{codes, queries, searches, settings};
 
-/// The operations about no resource.
+/// The operations that do not apply to a specific resource.
 const WHOLE: [&str; 11] = [
     "DeleteQueryDefinition",
     "DeleteResourcePolicy",
@@ -120,7 +120,7 @@ pub(super) fn resources(
         _ if is_delivery || WHOLE.contains(&operation) => return vec![],
         _ => {}
     }
-    // A request that names two groups is refused.
+    // A request that names two groups is rejected.
     let group = text("logGroupName").or_else(|| text("logGroupIdentifier"));
     let group = plain(group.unwrap_or("*"));
     match text("logStreamName").filter(|_| {
@@ -163,7 +163,7 @@ pub(crate) async fn tags_by_arn(cx: &Context, request: TagRequest) -> Result<Tag
     tags.ok_or_else(|| ApiError::new(codes::RESOURCE_NOT_FOUND, text))
 }
 
-/// Changes or lists the tags of a group, for the older operations that have its name.
+/// Changes or lists the tags of a group, for the older operations that take its name.
 pub(crate) async fn tags_by_name(cx: &Context, request: TagRequest) -> Result<Tags, ApiError> {
     group_tags(cx, request.resource.parse().map_err(of_core)?, &request).await
 }

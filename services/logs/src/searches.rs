@@ -1,7 +1,7 @@
-//! The queries of Insights that this gateway runs, and their results.
+//! The Insights queries that this gateway runs, and their results.
 //!
-//! The controllers know the query itself (`queries`). So a client may ask any gateway for the
-//! results. A gateway that does not have them runs the query again.
+//! The controllers store the query itself (`queries`). So a client may request the results from any
+//! gateway. A gateway that does not have them runs the query again.
 
 use std::collections::BTreeMap;
 use std::pin::{Pin, pin};
@@ -26,16 +26,17 @@ use super::queries::{self, Asked, Status};
 use super::settings::{self, Group};
 use super::workers;
 
-/// The queries that run at the same time. Each takes at most 64 MiB.
+/// The number of queries that run concurrently. Each takes at most 64 MiB.
 const RUNNING_MAX: usize = 4;
-/// The queries whose results are kept, and the bytes of all these results, by estimate.
+/// The number of queries whose results are retained, and the estimated total size of these results
+/// in bytes.
 const KEPT_MAX: usize = 100;
 const KEPT_MAX_BYTES: usize = 256 << 20;
-/// The events of one page.
+/// The number of events per page.
 const PAGE: usize = 10_000;
-/// The longest run of a query. The limit is Hearth's own.
+/// The maximum run time of a query. The limit is Hearth's own.
 const RUN_MS: u64 = 15 * 60_000;
-/// The attempts to read a page, and the pause between them.
+/// The number of attempts to read a page, and the delay between them.
 const ATTEMPTS: u32 = 5;
 const PAUSE: Duration = Duration::from_secs(1);
 
@@ -44,14 +45,14 @@ const PAUSE: Duration = Duration::from_secs(1);
 pub(super) struct Progress {
     pub(super) status: Status,
     pub(super) results: Arc<Vec<Shown>>,
-    /// The bytes of the results at the end, by estimate.
+    /// The estimated size of the final results in bytes.
     size: usize,
     pub(super) matched: usize,
     pub(super) scanned: usize,
     pub(super) bytes: usize,
 }
 
-/// A query at this gateway.
+/// A query on this gateway.
 #[derive(Debug)]
 struct Search {
     account: AccountId,
@@ -60,7 +61,7 @@ struct Search {
     progress: Mutex<Progress>,
 }
 
-/// The part of a node with its queries, the oldest first.
+/// The node component that holds this gateway's queries, oldest first.
 #[derive(Debug, Default)]
 pub(super) struct Searches {
     all: Mutex<Vec<Arc<Search>>>,
@@ -78,7 +79,7 @@ impl Search {
 }
 
 impl Searches {
-    /// Returns the progress of a query, and begins to run it if this gateway does not know it.
+    /// Returns the progress of a query, and starts running it if this gateway does not know it.
     /// `status` is the one that the controllers know. A query without results does not run again.
     pub(super) fn progress(
         &self,
@@ -110,7 +111,7 @@ impl Searches {
         progress
     }
 
-    /// Ends a query that runs here.
+    /// Stops a query that runs here.
     pub(super) fn stop(&self, account: &AccountId, id: &str) {
         let all = locked(&self.all);
         let mut known = all.iter();
@@ -119,7 +120,7 @@ impl Searches {
         }
     }
 
-    /// Returns the next query that waits.
+    /// Returns the next waiting query.
     fn next(&self) -> Option<Arc<Search>> {
         let all = locked(&self.all);
         let mut all = all.iter();
@@ -131,7 +132,7 @@ impl Searches {
     }
 }
 
-/// Forgets the oldest queries that have ended, if there are too many results.
+/// Evicts the oldest completed queries if there are too many results.
 fn forget_some(all: &mut Vec<Arc<Search>>) {
     let size = |one: &Arc<Search>| locked(&one.progress).size;
     let mut sum: usize = all.iter().map(size).sum();
@@ -143,7 +144,7 @@ fn forget_some(all: &mut Vec<Arc<Search>>) {
     }
 }
 
-/// Runs queries until the gateway ends.
+/// Runs queries until the gateway exits.
 pub(super) async fn work(cx: Context) {
     let searches = cx.part::<Searches>();
     let mut running: FuturesUnordered<Pin<Box<dyn Future<Output = ()> + Send>>> =
@@ -163,7 +164,7 @@ pub(super) async fn work(cx: Context) {
     }
 }
 
-/// Runs a query to its end.
+/// Runs a query to completion.
 async fn search(cx: Context, search: Arc<Search>) {
     let status = match run(&cx, &search).await {
         Ok(status) => status,
@@ -191,7 +192,7 @@ async fn run(cx: &Context, search: &Arc<Search>) -> Result<Status, ApiError> {
     for name in &asked.groups {
         let group = settings::group(cx, name.clone()).await?;
         if asked.to_ms >= began_ms {
-            // The last lines of functions are written first.
+            // Flush the last lines of functions first.
             group.settle(cx).await?;
         }
         let from = Position::start_of(asked.from_ms).max(group.expired(cx));
@@ -252,7 +253,7 @@ async fn run(cx: &Context, search: &Arc<Search>) -> Result<Status, ApiError> {
     Ok(Status::Complete)
 }
 
-/// Reads a page of a group. A busy worker is asked again.
+/// Reads a page of a group. A busy worker is retried.
 async fn read(
     cx: &Context,
     group: &Group,
@@ -279,7 +280,7 @@ async fn read(
     }
 }
 
-/// Notes the progress of a run. Returns `false` if the query was stopped.
+/// Records the progress of a run. Returns `false` if the query was stopped.
 fn note(search: &Search, run: &Run, (scanned, bytes): (usize, usize)) -> bool {
     let mut progress = locked(&search.progress);
     progress.matched = run.matched();

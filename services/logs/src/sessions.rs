@@ -1,6 +1,6 @@
-//! The number of Live Tails that each account has at this gateway. A worker serves a limited number
-//! at the same time, for all gateways together. Clients of further sessions get no events from it.
-//! So one account must not take all sessions.
+//! The number of Live Tails that each account has on this gateway. A worker serves a limited number
+//! concurrently, for all gateways together. Clients of further sessions get no events from it. So
+//! one account must not take all sessions.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -27,7 +27,7 @@ impl Sessions {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Begins a session. Returns `None` if the account has the maximum number.
+    /// Starts a session. Returns `None` if the account has the maximum number.
     pub(super) fn begin(self: &Arc<Self>, account: &AccountId) -> Option<SessionSlot> {
         let mut counts = self.counts();
         let count = counts.entry(account.clone()).or_default();

@@ -19,7 +19,7 @@ use super::workers::{FoundGroup, FoundStream, Listed};
 #[derive(Debug)]
 pub(super) struct Group {
     pub(super) name: GroupName,
-    /// The settings at the controllers, if there are any.
+    /// The settings stored by the controllers, if there are any.
     pub(super) agreed: Option<LogGroup>,
 }
 
@@ -45,7 +45,7 @@ impl Group {
             .collect()
     }
 
-    /// Returns the streams with events that are not deleted, if their names begin with `prefix`.
+    /// Returns the streams with events that are not deleted, if their names start with `prefix`.
     pub(super) async fn streams(
         &self,
         cx: &Context,
@@ -79,18 +79,18 @@ impl Group {
         workers(cx).groups(account, Some(&self.name), deleted).await
     }
 
-    /// Whether workers have events of the group. `None`: no answer has events, and some workers did
-    /// not answer.
+    /// Whether workers have events of the group. `None`: no response has events, and some workers
+    /// did not respond.
     async fn has_events(&self, cx: &Context) -> Result<Option<bool>, ApiError> {
         let listed = self.listed(cx).await?;
         let has = !listed.found.is_empty();
         Ok((has || listed.is_complete).then_some(has))
     }
 
-    /// Makes the workers write all output until now, so that it gets its time. Returns the latest
+    /// Makes the workers flush all output so far, so that it gets its timestamp. Returns the latest
     /// such time, by the workers' clocks.
     pub(super) async fn settle(&self, cx: &Context) -> Result<u64, ApiError> {
-        // Workers write their buffered events before they answer.
+        // Workers flush their buffered events before they respond.
         let listed = self.listed(cx).await?;
         Ok(latest(&listed.found))
     }
@@ -108,7 +108,7 @@ impl Group {
     }
 }
 
-/// Returns the time of the fastest clock, or 0 without any clock.
+/// Returns the time of the clock that is furthest ahead, or 0 without any clock.
 fn latest(found: &[FoundGroup]) -> u64 {
     let clocks = found.iter().map(|group| group.now_ms);
     clocks.max().unwrap_or_default()
@@ -137,7 +137,7 @@ pub(super) async fn change(
     change: LogGroupChange,
 ) -> Result<LogGroup, ApiError> {
     let known = group(cx, name).await?;
-    // A group that was created exists, so the workers need not be asked.
+    // A group that was created exists, so the workers need not be queried.
     let has_events = if known.is_made() {
         false
     } else {
@@ -176,7 +176,7 @@ pub(super) async fn change(
         match cx.commit(plan).await {
             Ok(true) => return Ok(changed),
             Ok(false) => {}
-            // A full cluster has the same code. No deletion is forgotten for it.
+            // A full cluster returns the same code. No deletion record is evicted in that case.
             Err(error) if has_room && error.message() == full().message() => {
                 has_room = false;
             }
@@ -186,7 +186,7 @@ pub(super) async fn change(
     Err(too_many_writers())
 }
 
-/// AWS's text.
+/// AWS's error message.
 fn full() -> ApiError {
     ApiError::new(shared::LIMIT_EXCEEDED, "Resource limit exceeded.")
 }
@@ -198,8 +198,8 @@ fn check_tags(group: &LogGroup) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// Removes the oldest deletion that is still kept, from an account with as many groups as it may
-/// have. If a worker missed that deletion, its events of that group are shown again.
+/// Removes the oldest retained deletion record from an account that is at its group limit. If a
+/// worker missed that deletion, its events for that group reappear.
 async fn make_room(cx: &Context) -> Result<(), ApiError> {
     let mut oldest: Option<Found<LogGroup>> = None;
     let look = |found: Found<LogGroup>| {
@@ -216,8 +216,8 @@ async fn make_room(cx: &Context) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// Whether a group counts as one with events if only workers that do not answer know it. `None`:
-/// the change must wait for these workers.
+/// Whether a group is assumed to have events when only unresponsive workers could tell. `None`: the
+/// change must wait for these workers.
 fn taken_for(change: &LogGroupChange) -> Option<bool> {
     match change {
         // The events stay deleted when a worker with such events returns.
@@ -231,7 +231,7 @@ fn taken_for(change: &LogGroupChange) -> Option<bool> {
     }
 }
 
-/// Returns the error if only workers that do not answer know whether a group or stream exists.
+/// Returns the error if only unresponsive workers know whether a group or stream exists.
 pub(super) fn missing_workers() -> ApiError {
     let text = "Workers that may have events of this log group do not answer. Try again.";
     ApiError::new(codes::SERVICE_UNAVAILABLE, text)

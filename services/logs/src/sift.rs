@@ -1,4 +1,4 @@
-//! New log events, sorted by the metric filters and subscriptions that want them. The code is pure.
+//! Matches new log events against metric filters and subscriptions. The code is pure.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,8 +16,8 @@ use super::merge::LogEvent;
 use super::metric_filters::{Counting, MetricFilter, split};
 use super::subscriptions::{Subscribed, Subscription};
 
-/// The bytes of messages in one document for a subscriber. A single message can be larger. The limit
-/// is that of events for functions, with room for base64.
+/// The maximum bytes of messages in one document for a subscriber. A single message can be larger.
+/// The limit is that of function events, with room for base64.
 const DOCUMENT_BYTES: usize = 512 * 1024;
 
 /// The filters of one log group, by name.
@@ -31,7 +31,7 @@ struct OfGroup {
 #[derive(Debug, Default)]
 pub(super) struct Filters {
     groups: BTreeMap<String, OfGroup>,
-    /// The state of the documents that the filters were made of.
+    /// The state of the documents that the filters were built from.
     pub(super) marks: [Mark; 2],
 }
 
@@ -50,7 +50,7 @@ pub(super) struct Parcel {
     pub(super) documents: Vec<Bytes>,
 }
 
-/// The result for some events.
+/// The result of filtering a batch of events.
 #[derive(Debug, Default)]
 pub(super) struct Sifted {
     pub(super) points: Vec<Point>,
@@ -109,7 +109,7 @@ impl Filters {
         filter.counter.as_ref()?.default(minute.at_s)
     }
 
-    /// Sorts new events of a group.
+    /// Applies the filters to new events of a group.
     pub(super) fn sift(&self, owner: &str, group: &GroupName, events: &[LogEvent]) -> Sifted {
         let mut sifted = Sifted::default();
         let Some(filters) = self.groups.get(group.as_str()) else {
@@ -190,7 +190,7 @@ fn parcels(
             };
             message.pack()
         };
-        // The key of a document decides about its shard.
+        // The key of a document determines its shard.
         let key = match (filter.is_random, events.first()) {
             (true, Some(first)) => event_id(Scope::group(group), first.at),
             _ => stream.chars().take(256).collect(),

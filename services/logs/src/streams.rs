@@ -22,7 +22,7 @@ impl Described for FoundStream {
     }
 }
 
-/// Returns each stream once. A stream at several workers reaches from its first event to its last.
+/// Deduplicates streams. A stream on several workers spans from its first event to its last.
 fn merged(found: Vec<FoundStream>) -> Vec<FoundStream> {
     let mut by_name = BTreeMap::<_, FoundStream>::new();
     for stream in found {
@@ -78,7 +78,7 @@ pub(super) async fn describe(
     }
     let page = query.page(&streams);
     let arn = group_arn(cx, group.name);
-    // A stream without events has no times but that of its creation.
+    // A stream without events has only a creation time.
     let time = |stream: &FoundStream, ms| (stream.last_event_ms > 0).then(|| signed(ms));
     let document = |stream: &&FoundStream| LogStream {
         log_stream_name: Some(stream.name.to_string()),

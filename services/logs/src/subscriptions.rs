@@ -20,7 +20,7 @@ use crate::{
     DescribeSubscriptionFiltersResponse, PutSubscriptionFilterRequest, SubscriptionFilter, codes,
 };
 
-/// The most subscriptions of a log group. AWS refuses the third one.
+/// The maximum number of subscriptions per log group. AWS rejects a third one.
 const SUBSCRIPTIONS_MAX: u32 = 2;
 /// The distribution of events among shards. "By default, log data is grouped by log stream".
 const BY_STREAM: &str = "ByLogStream";
@@ -38,11 +38,11 @@ impl Stored for Subscription {
     const KIND: &'static str = "logs/subscription-filter";
 }
 
-/// A subscription as readers of new events need it.
+/// The view of a subscription that readers of new events need.
 #[derive(Debug)]
 pub(super) struct Subscribed {
     pub(super) since_ms: u64,
-    /// The pattern of wanted events. `None`: a later release wrote it.
+    /// The filter pattern. `None`: a later release wrote it.
     pub(super) pattern: Option<Pattern>,
     pub(super) target: Target,
     /// Whether the events of a log stream may go to several shards.
@@ -86,7 +86,7 @@ fn check_target(cx: &Context, target: &Target) -> Result<(), ApiError> {
     }
 }
 
-/// Refuses to subscribe a function to its own log. Each of its lines would cause another one.
+/// Rejects subscribing a function to its own log. Each of its lines would cause another one.
 pub(super) async fn check_loop(
     cx: &Context,
     group: &GroupName,
@@ -100,7 +100,7 @@ pub(super) async fn check_loop(
     };
     let actions = &["lambda:GetFunctionConfiguration"];
     let owner = cx.service_linked("logs.amazonaws.com", actions, "*");
-    // The test message finds out about a missing function.
+    // The test message detects a missing function.
     let function = owner.send(&request).await.ok();
     let own = function.and_then(|function| function.logging_config?.log_group);
     let name = target.name().split(':').next().unwrap_or_default();
@@ -169,7 +169,7 @@ fn full() -> ApiError {
     ApiError::new(shared::LIMIT_EXCEEDED, "Resource limit exceeded.")
 }
 
-/// Refuses a third subscription before its target gets a test message.
+/// Rejects a third subscription before its target gets a test message.
 async fn check_room(cx: &Context, group: &GroupName) -> Result<(), ApiError> {
     let most = usize::try_from(SUBSCRIPTIONS_MAX).unwrap_or(usize::MAX);
     let (found, _) = cx

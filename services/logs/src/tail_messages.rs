@@ -1,6 +1,7 @@
-//! The answer to `StartLiveTail`: [`initial_response`], then one [`session_start`], then a [`session_update`] each second, and an
-//! [`end`] unless the client goes first. Its content type is [`event_stream::CONTENT_TYPE`]. Which events are shown and when
-//! a session ends are rules of `hearth_core::logs::tail`.
+//! The response to `StartLiveTail`: [`initial_response`], then one [`session_start`], then a
+//! [`session_update`] each second, and an [`end`] unless the client disconnects first. Its content
+//! type is [`event_stream::CONTENT_TYPE`]. Which events are shown and when a session ends are rules
+//! of `hearth_core::logs::tail`.
 
 use bytes::Bytes;
 use serde::Serialize;
@@ -10,12 +11,12 @@ use hearth_aws_protocol::event_stream;
 
 pub(crate) use hearth_aws_protocol::event_stream::initial_response;
 
-/// Why a session ends before the client does.
+/// Why a session ends before the client disconnects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) enum SessionEnd {
     /// `SessionStreamingException`: the service failed.
     Streaming,
-    /// `SessionTimeoutException`: the session has lasted as long as one may.
+    /// `SessionTimeoutException`: the session has reached its maximum duration.
     Timeout,
 }
 
@@ -35,7 +36,7 @@ struct Exception<'a> {
     message: &'a str,
 }
 
-/// The event that says what the session is about.
+/// The event that describes the session.
 #[must_use]
 pub(crate) fn session_start(start: &LiveTailSessionStart) -> Bytes {
     event_stream::json_event("sessionStart", start)

@@ -1,5 +1,5 @@
-//! Handlers on a platform in memory, and whole messages about broken constraints, as quoted in issues
-//! of clients of AWS.
+//! Tests of handlers on an in-memory platform, and of complete constraint violation messages, as
+//! quoted in issues of AWS clients.
 
 use std::collections::BTreeMap;
 use std::io::Read as _;
@@ -21,7 +21,7 @@ use super::merge::LogEvent;
 use super::sift::Filters;
 use super::*;
 
-/// The refusal of a request.
+/// Returns the error with which a request is rejected.
 fn refusal(operation: &str, body: &str) -> ApiError {
     let request = Request::post("/")
         .header("X-Amz-Target", format!("Logs_20140328.{operation}"))
@@ -63,7 +63,7 @@ fn a_broken_constraint_is_an_invalid_parameter() {
     }
 }
 
-/// The answer does not repeat ten thousand and one events, and still says what is wrong.
+/// The response does not repeat ten thousand and one events, and still says what is wrong.
 #[test]
 fn the_text_about_a_large_batch_is_short() {
     let event = r#"{"timestamp":1,"message":"secret of a function"},"#;

@@ -1,7 +1,7 @@
-//! Deliveries of logs that other services write: PutDeliveryDestination and its relatives.
+//! Deliveries of logs that other services write: PutDeliveryDestination and related operations.
 //!
-//! Hearth's services write to log groups themselves, so no resource can be the source of a delivery.
-//! Destinations are kept and shown for tools that make them first.
+//! Hearth's services write to log groups themselves, so no resource can be the source of a
+//! delivery. Destinations are stored and returned for tools that create them first.
 
 use hearth_aws_protocol::ApiError;
 use hearth_core::Arn;

@@ -1,6 +1,6 @@
-//! The requests for functions' logs at the workers. Each worker has the logs of its own
-//! invocations, so all connected workers are asked, each with a deadline. If a worker does not
-//! answer, its part is missing in the answer, and this gateway writes that to its own log.
+//! Requests for function logs on the workers. Each worker has the logs of its own invocations, so
+//! all connected workers are queried, each with a deadline. If a worker does not respond, its part
+//! is missing from the response, and this gateway logs that.
 
 use crate::codes;
 use std::collections::{BTreeSet, HashMap};
@@ -22,8 +22,8 @@ use tracing::warn;
 use super::merge::{self, Found, Wanted};
 use super::sessions::Sessions;
 
-/// The deadline for a worker's whole list, and for each part of its events. It is longer than the
-/// time that a request waits for its permit at a worker.
+/// The deadline for a worker's whole list, and for each chunk of its events. It is longer than the
+/// time that a request waits for its permit on a worker.
 pub(super) const DEADLINE: Duration = Duration::from_secs(10);
 /// The number of pages that are built at the same time. Each takes some megabytes.
 const READS: usize = 16;
@@ -33,7 +33,7 @@ const PERMIT_TIMEOUT: Duration = Duration::from_secs(5);
 const LIST_MAX: usize = 100_000;
 
 type Client = FunctionLogsClient<ClusterChannel>;
-/// A worker's answer on its way.
+/// A pending response from a worker.
 type Asked<P> = BoxFuture<'static, Result<Response<Streaming<P>>, Status>>;
 
 /// A connected worker.
@@ -52,7 +52,7 @@ pub struct LogReaders {
     /// would delay invocations.
     channels: Mutex<HashMap<NodeId, (String, ClusterChannel)>>,
     reads: Semaphore,
-    /// The state in which this node ends all sessions.
+    /// The drain state, in which this node closes all sessions.
     pub(super) drain: Drain,
     /// The Live Tails.
     pub(super) sessions: Arc<Sessions>,
@@ -62,7 +62,7 @@ pub struct LogReaders {
 #[derive(Clone, Debug)]
 pub(super) struct Listed<T> {
     pub(super) found: Vec<T>,
-    /// Whether all existing workers have answered, each with its complete list.
+    /// Whether all existing workers have responded, each with its complete list.
     pub(super) is_complete: bool,
 }
 
@@ -75,17 +75,17 @@ impl<T> Listed<T> {
     }
 }
 
-/// A group with events at a worker.
+/// A group with events on a worker.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct FoundGroup {
     pub(super) name: GroupName,
     pub(super) created_ms: u64,
     pub(super) bytes: u64,
-    /// The worker's clock at the time of its answer.
+    /// The worker's clock at the time of its response.
     pub(super) now_ms: u64,
 }
 
-/// A stream with events at a worker.
+/// A stream with events on a worker.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct FoundStream {
     pub(super) name: StreamName,
@@ -95,7 +95,7 @@ pub(super) struct FoundStream {
 }
 
 impl LogReaders {
-    /// Makes the clients, without a connection.
+    /// Creates the clients, without connecting.
     pub fn new(invoker: Arc<Invoker>, dialer: Dialer, drain: Drain) -> Self {
         Self {
             invoker,
@@ -117,7 +117,7 @@ impl LogReaders {
         readers.collect()
     }
 
-    /// Whether a number of connected workers is that of all existing ones.
+    /// Whether this number of connected workers covers all existing workers.
     pub fn are_all(&self, connected: usize) -> bool {
         self.invoker.knows_all_workers() && connected >= self.invoker.addresses().len()
     }
@@ -183,7 +183,7 @@ impl LogReaders {
         Ok(self.list(ask, with_clock).await?.map(group))
     }
 
-    /// Returns a group's streams with events, if their names begin with `prefix`.
+    /// Returns a group's streams with events, if their names start with `prefix`.
     pub(super) async fn streams(
         &self,
         account: &AccountId,
@@ -216,7 +216,7 @@ impl LogReaders {
         Ok(listed.map(stream))
     }
 
-    /// Returns the entries of all workers' answers.
+    /// Returns the entries of all workers' responses.
     async fn list<P, T>(
         &self,
         ask: impl Fn(Client) -> Asked<P>,
@@ -298,12 +298,12 @@ async fn delete_at(mut reader: Reader, request: pb::DeleteLogGroupRequest) {
     }
 }
 
-/// Returns the error for an answer that is late.
+/// Returns the error for a response that timed out.
 pub(super) fn late() -> Status {
     Status::deadline_exceeded("no answer in time")
 }
 
-/// Logs that a worker's data is missing in an answer.
+/// Logs that a worker's data is missing from a response.
 pub(super) fn missing(worker: NodeId, status: &Status) {
     warn!(%worker, %status, "an answer lacks the log events of one worker");
 }

@@ -38,7 +38,7 @@ const TYPES: &[Type] = &[Type {
     },
 }];
 
-/// Makes or changes a pipe. Both operations take all of its properties.
+/// Creates or updates a pipe. Both operations accept all of its properties.
 async fn pipe(job: &Job<'_>, operation: &str) -> Result<Physical, Failure> {
     let name = job.id_or_name("Name", 64);
     let mut input = match job.before {
@@ -48,7 +48,7 @@ async fn pipe(job: &Job<'_>, operation: &str) -> Result<Physical, Failure> {
     input["Name"] = name.as_str().into();
     input["Tags"] = job.tag_map();
     match job.call(SERVICE, operation, input).await {
-        // A gateway that died had made it.
+        // A gateway created it and then died.
         Err(failure)
             if failure.code == "ConflictException"
                 && job.before.is_none()
@@ -65,7 +65,7 @@ async fn pipe(job: &Job<'_>, operation: &str) -> Result<Physical, Failure> {
 }
 
 /// Returns the properties of a pipe, with empty values for those that the template does not have:
-/// `UpdatePipe` keeps what it does not get.
+/// `UpdatePipe` keeps what it does not receive.
 fn whole(properties: &Map<String, Value>, changed: &BTreeSet<String>) -> Value {
     let mut all = json!({
         "Description": "",
@@ -81,7 +81,7 @@ fn whole(properties: &Map<String, Value>, changed: &BTreeSet<String>) -> Value {
     if Arn::parts(&source).service == "sqs" {
         all["SourceParameters"]["SqsQueueParameters"] = json!({});
     }
-    // A pipe may be stopped by hand, and no other change starts it.
+    // A pipe may be stopped manually, and no other change starts it.
     if changed.contains("DesiredState") {
         all["DesiredState"] = "RUNNING".into();
     }

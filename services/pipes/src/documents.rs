@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::model::{PipeEnrichmentParameters, PipeSourceParameters, PipeTargetParameters};
 
-/// Pipes of an account: "Pipes per account: 1,000".
+/// The maximum number of pipes per account: "Pipes per account: 1,000".
 pub(crate) const PIPES_MAX: u32 = 1_000;
 
 /// The settings as they were sent.
@@ -17,7 +17,7 @@ pub(crate) struct Settings {
     pub(crate) created_ms: u64,
     pub(crate) modified_ms: u64,
     pub(crate) description: Option<String>,
-    /// The source as the request named it. That of a self-managed cluster is no ARN.
+    /// The source as the request named it. That of a self-managed cluster is not an ARN.
     pub(crate) source: String,
     pub(crate) source_parameters: Option<PipeSourceParameters>,
     pub(crate) enrichment: Option<String>,
@@ -29,7 +29,7 @@ pub(crate) struct Settings {
     pub(crate) kms_key: Option<String>,
 }
 
-/// The log of a pipe.
+/// The log configuration of a pipe.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Log {
     /// The ARN of the log group.

@@ -1,6 +1,6 @@
-//! The events of a batch, each alone and in the form that pipes have: the members of a Kinesis
-//! record are not nested.
-//! Source: <https://docs.aws.amazon.com/eventbridge/latest/userguide/eb-pipes-event-source.html>.
+//! Splits a batch into individual events in the format of pipes: the members of a Kinesis record
+//! are not nested. Source:
+//! <https://docs.aws.amazon.com/eventbridge/latest/userguide/eb-pipes-event-source.html>.
 
 use serde_json::{Map, Value, json};
 
@@ -15,7 +15,7 @@ pub(crate) struct Event {
     pub(crate) value: Value,
 }
 
-/// Returns the events of a batch, which has the form of a function's event.
+/// Returns the events of a batch, which has the format of a function's event.
 pub(crate) fn events(batch: &[u8]) -> Vec<Event> {
     let batch: Value = hearth_core::json::from_slice(batch).unwrap_or_default();
     let Value::Object(mut batch) = batch else {
@@ -33,8 +33,8 @@ pub(crate) fn events(batch: &[u8]) -> Vec<Event> {
     }
 }
 
-/// Returns the events of a partition of Apache Kafka, or of a queue of RabbitMQ. Each has the
-/// members that the batch has once.
+/// Returns the events of an Apache Kafka partition or a RabbitMQ queue. Each gets a copy of the
+/// batch-level members.
 fn of_partition(batch: &Map<String, Value>, partition: &str, records: Value) -> Vec<Event> {
     let records = match records {
         Value::Array(records) => records.into_iter(),
@@ -85,7 +85,7 @@ fn event(mut record: Value) -> Event {
     }
 }
 
-/// Returns the answer to the reader of the source: the events that must come again.
+/// Returns the response for the source's reader: the events that must be redelivered.
 pub(crate) fn answer<'a>(failed: impl Iterator<Item = &'a Event>) -> String {
     let items = failed.map(|event| json!({ "itemIdentifier": event.key }));
     let mut answer = Map::new();

@@ -1,5 +1,4 @@
-//! Input templates, and values that name a part of the event.
-//! Source:
+//! Input templates, and values that refer to a part of the event. Source:
 //! <https://docs.aws.amazon.com/eventbridge/latest/userguide/eb-pipes-input-transformation.html>.
 
 use base64::Engine as _;
@@ -11,17 +10,17 @@ use serde_json::Value;
 
 use crate::documents::Settings;
 
-/// The facts that a template can name besides the event.
+/// The values that a template can refer to besides the event.
 pub(crate) struct Facts<'a> {
     pub(crate) pipe: &'a Pipe,
     pub(crate) settings: &'a Settings,
-    /// The time at which the service got the event, in milliseconds since 1970.
+    /// The time at which the service received the event, in milliseconds since 1970.
     pub(crate) unix_ms: u64,
-    /// The same time as a text.
+    /// The same time as a string.
     pub(crate) at: String,
 }
 
-/// Returns an event with the JSON in its encoded fields in the place of their texts: "EventBridge
+/// Returns an event with its encoded fields replaced by the JSON that they contain: "EventBridge
 /// transforms these fields into valid JSON so sub-values can be referenced directly."
 pub(crate) fn decoded(event: &Value) -> Value {
     let mut event = event.clone();
@@ -49,7 +48,7 @@ pub(crate) fn decoded(event: &Value) -> Value {
 /// Returns the input for one event, as text. Without a template, it is the event itself.
 ///
 /// # Errors
-/// The template makes no JSON of this event.
+/// The template does not produce JSON for this event.
 pub(crate) fn input(
     template: Option<&str>,
     event: &Value,
@@ -71,7 +70,7 @@ pub(crate) fn input(
         "aws.pipes.event.ingestion-time" => Some(at.as_str().into()),
         "aws.pipes.event" => Some(event.clone()),
         "aws.pipes.event.json" => Some(readable.clone()),
-        // A path to a missing field is an empty text.
+        // A path to a missing field is an empty string.
         path => path
             .starts_with('$')
             .then(|| find_path(&readable, path).unwrap_or_else(|| "".into())),
@@ -82,7 +81,7 @@ pub(crate) fn input(
     })
 }
 
-/// Returns a value as text. A text has no quotation marks.
+/// Returns a value as text. A string has no quotation marks.
 pub(crate) fn text(value: &Value) -> String {
     match value {
         Value::String(text) => text.clone(),

@@ -3,12 +3,12 @@
 //!
 //! This file is the table of operations. `documents` has the stored settings of a pipe.
 //!
-//! - `pipes` has the handlers. `source` makes the settings of an event source mapping
-//!   from those of a pipe's source.
+//! - `pipes` has the handlers. `source` derives the settings of an event source mapping from those
+//!   of a pipe's source.
 //! - The readers of event sources read a pipe's source as they read that of a mapping
-//!   (`crates/routing/src/sources/`). They hand each batch over to [`pass`].
-//! - `events` makes single events of a batch, `input` has the templates, and `target` calls
-//!   enrichments and targets.
+//!   (`crates/routing/src/sources/`). They forward each batch to [`pass`].
+//! - `events` splits a batch into events, `input` has the templates, and `target` calls enrichments
+//!   and targets.
 
 mod cloudformation;
 mod documents;
@@ -57,7 +57,7 @@ pub fn service() -> Service {
         )
 }
 
-/// Returns the ARN of the resource that policies are asked about.
+/// Returns the ARN of the resource that policies are evaluated for.
 fn resources(scope: Scope<'_>, _: &str, members: &Map<String, Value>) -> Vec<String> {
     let text = |member: &str| members.get(member).and_then(Value::as_str);
     let named = || Some(scope.arn("pipes", &format!("pipe/{}", text("Name")?)));
@@ -65,7 +65,7 @@ fn resources(scope: Scope<'_>, _: &str, members: &Map<String, Value>) -> Vec<Str
     arn.into_iter().collect()
 }
 
-/// Returns the refusal of an input.
+/// Returns the error for invalid input.
 fn invalid(text: impl Into<String>) -> Error {
     Error::new(codes::VALIDATION, text)
 }

@@ -1,4 +1,4 @@
-//! The way of a batch through a pipe: enrichment, then target. The source's reader has filtered it.
+//! Processes a batch in a pipe: enrichment, then target. The source's reader has filtered it.
 //! Source:
 //! <https://docs.aws.amazon.com/eventbridge/latest/userguide/eb-pipes-batching-concurrency.html>.
 
@@ -13,11 +13,11 @@ use crate::events::{Event, answer, events};
 use crate::input::{Facts, input};
 use crate::target::{self, Failed, Sent};
 
-/// Passes a batch on, and returns the answer to the reader of the source. It has the form of a
-/// function's answer: `batchItemFailures` names the events that must come again.
+/// Processes a batch, and returns the response for the source's reader. It has the format of a
+/// function's response: `batchItemFailures` lists the events that must be redelivered.
 ///
 /// # Errors
-/// The enrichment or the target failed, so that all events must come again.
+/// The enrichment or the target failed, so all events must be redelivered.
 pub async fn pass(cx: &Context, pipe: &Pipe, batch: &[u8]) -> Result<String, Failure> {
     let settings = Settings::of(pipe)?;
     let now = cx.platform.unix_ms();
@@ -29,7 +29,7 @@ pub async fn pass(cx: &Context, pipe: &Pipe, batch: &[u8]) -> Result<String, Fai
     };
     let passed = carry(cx, &facts, batch).await;
     if let Err(failure) = &passed {
-        // The log of a pipe must not stop it.
+        // A logging failure must not stop the pipe.
         drop(log(cx, &facts, failure).await);
     }
     passed
@@ -54,9 +54,9 @@ async fn carry(cx: &Context, facts: &Facts<'_>, batch: &[u8]) -> Result<String, 
     Ok(again(&events, is_enriched, &failed))
 }
 
-/// Returns the answer for the events that the target did not take. If it is not known which events
-/// of the source these are, all events come again. An enrichment may order its events anew, so that
-/// their places say nothing about the source.
+/// Returns the response for the events that the target did not accept. If they cannot be mapped to
+/// source events, all events are redelivered. An enrichment may reorder events, so their positions
+/// say nothing about the source.
 fn again(events: &[Event], is_enriched: bool, failed: &Failed) -> String {
     match failed {
         Failed::Places(places) if places.is_empty() => answer([].into_iter()),
@@ -71,7 +71,7 @@ fn again(events: &[Event], is_enriched: bool, failed: &Failed) -> String {
     }
 }
 
-/// Returns the events for the target: those of the source, or the answer of the enrichment.
+/// Returns the events for the target: those of the source, or the enrichment's response.
 async fn enrich(cx: &Context, facts: &Facts<'_>, events: &[Event]) -> Result<Vec<Value>, Failure> {
     let values = events.iter().map(|event| event.value.clone());
     let Some(arn) = &facts.settings.enrichment else {
@@ -96,8 +96,8 @@ async fn enrich(cx: &Context, facts: &Facts<'_>, events: &[Event]) -> Result<Vec
     Ok(enriched)
 }
 
-/// Returns the events in the answer of an enrichment. "If you don't want to invoke the target,
-/// return an empty response, such as `""`, `{}`, or `[]`."
+/// Returns the events in an enrichment's response. "If you don't want to invoke the target, return
+/// an empty response, such as `""`, `{}`, or `[]`."
 fn items(answer: Value) -> Vec<Value> {
     match answer {
         Value::Array(items) => items,

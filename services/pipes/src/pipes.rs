@@ -1,5 +1,5 @@
-//! The life of pipes. A change is in effect as soon as the readers of event sources hear of it, so
-//! a pipe has no state between `RUNNING` and `STOPPED` but in the answers to changes.
+//! The pipe lifecycle. A change takes effect as soon as the event source readers see it, so states
+//! between `RUNNING` and `STOPPED` appear only in the responses to changes.
 
 use hearth_core::mapping::stream::{Progress, SOURCE};
 use hearth_core::mapping::{Mapping, Pipe, SourceKind};
@@ -19,7 +19,7 @@ use crate::model::{
 };
 use crate::{PRINCIPAL, invalid, source, target};
 
-/// Positions that are deleted in one transaction.
+/// The number of positions deleted in one transaction.
 const POSITIONS: usize = 500;
 
 pub(crate) fn missing(name: &str) -> Error {
@@ -51,7 +51,7 @@ fn reason(source: &Mapping) -> String {
     }
 }
 
-/// Makes the answer to a change. All changes have the same answer.
+/// Builds the response to a change. All changes have the same response.
 macro_rules! changed {
     ($answer:ident, $pipe:expr, $desired:expr, $current:expr) => {{
         let (pipe, settings) = $pipe;

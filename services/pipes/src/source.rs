@@ -1,4 +1,5 @@
-//! The source of a pipe as an event source mapping. Both have the same settings with other names.
+//! The source of a pipe as an event source mapping. Both have the same settings under different
+//! names.
 
 use hearth_core::Arn;
 use hearth_core::ids::UnixMs;
@@ -11,7 +12,7 @@ use crate::documents::Settings;
 use crate::invalid;
 use crate::model::PipeSourceParameters;
 
-/// The beginning of the name of a self-managed Kafka cluster.
+/// The name prefix of a self-managed Kafka cluster.
 const SELF_MANAGED: &str = "smk://";
 /// The settings of a source that an update cannot change, and does not name.
 const FIXED: [&str; 8] = [
@@ -24,7 +25,7 @@ const FIXED: [&str; 8] = [
     "AdditionalBootstrapServers",
     "Credentials",
 ];
-/// Credentials by the names of pipes and of mappings.
+/// The names of credentials in pipes and in mappings.
 const CREDENTIALS: [(&str, &str); 4] = [
     ("BasicAuth", "BASIC_AUTH"),
     ("SaslScram512Auth", "SASL_SCRAM_512_AUTH"),

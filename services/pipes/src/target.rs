@@ -12,23 +12,23 @@ use crate::documents::Settings;
 use crate::input::{Facts, decoded, setting, text};
 use crate::invalid;
 
-/// An event on its way to the target.
+/// An event to be sent to the target.
 pub(crate) struct Sent {
-    /// The event, for settings that name a part of it.
+    /// The event, for settings that refer to a part of it.
     pub(crate) event: Value,
     /// The input for the target.
     pub(crate) input: String,
 }
 
-/// The events that the target did not take.
+/// The events that the target did not accept.
 pub(crate) enum Failed {
-    /// The places of the events.
+    /// The indexes of the events.
     Places(Vec<usize>),
     /// The ids that the target reported.
     Ids(Vec<String>),
 }
 
-/// Whether an ARN is that of a web server: an API destination, or an API.
+/// Whether an ARN is that of an HTTP endpoint: an API destination, or an API.
 fn is_web(arn: &str) -> bool {
     let arn = Arn::parts(arn);
     matches!(
@@ -64,7 +64,7 @@ pub(crate) fn check(settings: &Settings) -> Result<(), Error> {
     }
 }
 
-/// Returns inputs as a JSON array. An input that is no JSON is a text in it.
+/// Returns inputs as a JSON array. An input that is not JSON becomes a string.
 pub(crate) fn array<'a>(inputs: impl Iterator<Item = &'a str>) -> String {
     let is_json = |text: &str| serde_json::from_str::<serde::de::IgnoredAny>(text).is_ok();
     let inputs = inputs.map(|text| match is_json(text) {
@@ -74,7 +74,7 @@ pub(crate) fn array<'a>(inputs: impl Iterator<Item = &'a str>) -> String {
     format!("[{}]", inputs.collect::<Vec<_>>().join(","))
 }
 
-/// Invokes a function and returns its answer, JSON.
+/// Invokes a function and returns its JSON response.
 pub(crate) async fn invoke(cx: &Context, arn: &str, payload: String) -> Result<Value, Failure> {
     let response = cx.send(&Invoke::new(arn, &payload)).await?;
     let payload = hearth_core::json::from_str(&response.payload).unwrap_or_default();
@@ -84,7 +84,7 @@ pub(crate) async fn invoke(cx: &Context, arn: &str, payload: String) -> Result<V
     }
 }
 
-/// Sends one event to a web server and returns the answer: JSON or a text.
+/// Sends one event to an HTTP endpoint and returns the response: JSON or text.
 pub(crate) async fn request(
     cx: &Context,
     arn: &str,
@@ -103,7 +103,7 @@ pub(crate) async fn request(
         }
         _ => call_destination(cx, parameters.as_ref(), arn, &sent.input).await,
     };
-    // A server that answers with an error, or not at all, has had its attempt.
+    // An error response, or no response, counts as an attempt.
     let answer = answer.map_err(|failure| match failure.code.as_str() {
         "SDK_CLIENT_ERROR" | "BadGateway" => Failure::new(failure.code, failure.message, 400),
         _ => failure,
@@ -113,12 +113,12 @@ pub(crate) async fn request(
     Ok(hearth_core::json::from_slice(body).unwrap_or_else(|_| plain()))
 }
 
-/// Returns the parameters of a web server, which have the same names everywhere.
+/// Returns the HTTP parameters, which have the same names everywhere.
 pub(crate) fn http(parameters: Option<&impl serde::Serialize>) -> Option<HttpParameters> {
     serde_json::from_value(serde_json::to_value(parameters?).ok()?).ok()
 }
 
-/// Sends events to the target of a pipe. Returns those that the target did not take.
+/// Sends events to the target of a pipe. Returns those that the target did not accept.
 pub(crate) async fn send(
     cx: &Context,
     facts: &Facts<'_>,
@@ -151,7 +151,8 @@ pub(crate) async fn send(
     Ok(Failed::Places(failed))
 }
 
-/// Sends events to a web server one by one. Returns the places of those that it did not take.
+/// Sends events to an HTTP endpoint one by one. Returns the indexes of those that it did not
+/// accept.
 async fn to_web(cx: &Context, settings: &Settings, events: &[Sent]) -> Result<Vec<usize>, Failure> {
     let parameters = settings.target_parameters.as_ref();
     let parameters = http(parameters.and_then(|all| all.http_parameters.as_ref()));

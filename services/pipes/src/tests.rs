@@ -1,4 +1,4 @@
-//! The operations, and batches on their way through pipes, on a platform in memory.
+//! Tests of the operations and of batch processing, on an in-memory platform.
 
 use std::sync::{Arc, Mutex};
 
@@ -16,11 +16,12 @@ const STREAM: &str = "arn:aws:kinesis:us-east-1:123456789012:stream/s";
 const FUNCTION: &str = "arn:aws:lambda:us-east-1:123456789012:function:f";
 const ROLE: &str = "arn:aws:iam::123456789012:role/pipes";
 
-/// The calls of other services.
+/// The calls to other services.
 type Seen = Arc<Mutex<Vec<Value>>>;
 
-/// Makes a service that notes its inputs. The function returns its events without those that have
-/// the text `drop`, and reports those with the text `bad`. Others report entries with that text.
+/// Creates a fake service that records its inputs. The function returns its events without those
+/// that contain the text `drop`, and reports those with the text `bad`. Others report entries with
+/// that text.
 fn fake(name: &str, operation: &'static str, seen: &Seen) -> Service {
     let any = json!({"shape": "Any"});
     let names = [
@@ -107,7 +108,7 @@ impl World {
             .map_err(|error| (error.code().name.to_owned(), error.message().to_owned()))
     }
 
-    /// Makes a pipe, and passes a batch through it. Returns the answer and the calls of other
+    /// Creates a pipe, and passes a batch through it. Returns the response and the calls to other
     /// services.
     fn pass(&self, pipe: Value, records: Value) -> (Value, Vec<Value>) {
         let mut input = json!({"Name": "p.1", "RoleArn": ROLE, "Source": QUEUE});
@@ -239,7 +240,7 @@ fn events_pass_through_an_enrichment_and_templates() {
     assert_eq!(seen[0]["Payload"], enriched);
     let entry = json!([{"Id": "0", "MessageBody": "n is 1", "MessageGroupId": "p.1"}]);
     assert_eq!(seen[1]["Entries"], entry);
-    // An enrichment may leave nothing.
+    // An enrichment may return no events.
     let (_, seen) = world.pass(pipe, json!([message("1", &json!({"n": "drop"}))]));
     assert_eq!(seen.len(), 1);
 }
@@ -256,7 +257,7 @@ fn events_that_the_target_did_not_take_come_again() {
     let body: Value =
         serde_json::from_str(seen[0]["Entries"][0]["MessageBody"].as_str().unwrap()).unwrap();
     assert_eq!(body, records[0], "the whole event");
-    // It is not known from which events an enrichment made the failed one.
+    // It is unknown which source events an enrichment turned into the failed one.
     let enriched =
         json!({"Enrichment": format!("{FUNCTION}-enrich"), "Target": format!("{QUEUE}2")});
     let (answer, _) = world.pass(enriched, records);

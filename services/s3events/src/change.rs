@@ -1,4 +1,4 @@
-//! The change that a request makes, and its event, by the request's head alone. Source:
+//! Determines the change that a request makes, and its event, from the request head alone. Source:
 //! <https://docs.aws.amazon.com/AmazonS3/latest/userguide/notification-how-to-event-types-and-destinations.html>
 
 use http::Method;
@@ -32,13 +32,13 @@ const OF_OBJECTS: [(Method, &str, &str); 6] = [
 
 /// The parameters without an effect on the event.
 const PLAIN: [&str; 2] = ["x-id", "versionId"];
-/// The start of other such parameters. SDKs move headers into presigned URLs.
+/// The prefix of other such parameters. SDKs move headers into presigned URLs.
 const HEADERS: &str = "x-amz-";
 
 /// The change that a request makes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Change {
-    /// One object has this event. Only the answer to a deletion says which event it is.
+    /// One object has this event. For a deletion, only the response says which event it is.
     Object(&'static str),
     /// Several objects are deleted.
     Objects,

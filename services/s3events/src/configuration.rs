@@ -11,11 +11,12 @@ use serde::{Deserialize, Serialize};
 use crate::record::encoded;
 use crate::refusal::Refusal;
 
-/// The most configurations of a bucket: "Event notifications per bucket: 100".
+/// The maximum number of configurations per bucket: "Event notifications per bucket: 100".
 const RULES_MAX: usize = 100;
-/// The longest value of a filter.
+/// The maximum length of a filter value.
 const FILTER_MAX_BYTES: usize = 1_024;
-/// The largest document, which has room for the most rules with the longest filters. The limit is ours.
+/// The maximum document size. It fits the maximum number of rules with the longest filters. The
+/// limit is Hearth's own.
 const DOCUMENT_MAX_BYTES: usize = 512 << 10;
 const NAMESPACE: &str = "xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\"";
 
@@ -75,7 +76,7 @@ impl Bucket {
     }
 }
 
-/// The document of the two requests.
+/// The XML document of the two configuration requests.
 #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename = "NotificationConfiguration")]
 struct Document {
@@ -96,7 +97,7 @@ pub(crate) enum Entry {
     EventBridge {},
 }
 
-/// The events that one target gets.
+/// The events that one target receives.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Rule {
     #[serde(rename = "Id", default, skip_serializing_if = "String::is_empty")]
@@ -129,7 +130,7 @@ struct KeyFilter {
     parts: Vec<Part>,
 }
 
-/// The beginning or the end of keys.
+/// A key prefix or suffix.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 struct Part {
     #[serde(rename = "Name")]
@@ -153,14 +154,14 @@ impl Rule {
             .map_or("", |part| part.value.as_str())
     }
 
-    /// Whether the target gets an event of a key. Filters may have the key as it is, or encoded.
+    /// Whether the target receives an event for a key. Filters may give the key raw or encoded.
     pub(crate) fn wants(&self, event: &str, key: &str) -> bool {
         let (prefix, suffix) = (self.part("Prefix"), self.part("Suffix"));
         let has = |key: &str| key.starts_with(prefix) && key.ends_with(suffix);
         self.events.iter().any(|wanted| covers(wanted, event)) && (has(key) || has(&encoded(key)))
     }
 
-    /// Completes a rule, and checks its form.
+    /// Fills in a rule's defaults, and validates its format.
     fn check(&mut self, element: &str, service: &str) -> Result<(), Refusal> {
         let target = self.target();
         let known = EVENTS.iter().map(|(_, kinds)| kinds.len().max(1));
@@ -203,7 +204,7 @@ impl Rule {
         Ok(())
     }
 
-    /// Returns the refusal of two rules for the same event of the same key.
+    /// Returns the error for two rules that match the same event for the same key.
     fn overlap(&self, other: &Self) -> Option<Refusal> {
         let both = |one: &str, two: &str, is_end: fn(&str, &str) -> bool| {
             is_end(one, two) || is_end(two, one)
@@ -230,13 +231,13 @@ impl Rule {
     }
 }
 
-/// Whether an event or a group such as `s3:ObjectCreated:*` has an event.
+/// Whether an event or a group such as `s3:ObjectCreated:*` includes an event.
 fn covers(wanted: &str, event: &str) -> bool {
     let group = wanted.strip_suffix('*');
     wanted == event || group.is_some_and(|group| event.starts_with(group))
 }
 
-/// Whether S3 has an event, or a group of events.
+/// Whether S3 defines an event, or a group of events.
 pub(crate) fn is_known(event: &str) -> bool {
     let Some(name) = event.strip_prefix("s3:") else {
         return false;
@@ -249,8 +250,8 @@ pub(crate) fn is_known(event: &str) -> bool {
     })
 }
 
-/// Reads the document of a new configuration, and checks everything but the targets. `new_id` makes
-/// the id of a configuration without one.
+/// Parses the document of a new configuration, and checks everything but the targets. `new_id`
+/// generates the id of a configuration without one.
 pub(crate) fn read(document: &[u8], new_id: impl Fn() -> String) -> Result<Vec<Entry>, Refusal> {
     if document.len() > DOCUMENT_MAX_BYTES {
         return Err(Refusal::malformed());

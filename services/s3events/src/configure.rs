@@ -13,7 +13,7 @@ use crate::configuration::{self, Bucket, Entry, rules};
 use crate::deliver;
 use crate::refusal::{Refusal, document};
 
-/// The header with which a configuration is stored although its targets do not take events.
+/// The header that stores a configuration even if its targets do not accept events.
 const SKIPS_TARGETS: &str = "x-amz-skip-destination-validation";
 /// The header with the account that a client expects to own the bucket.
 const EXPECTED_OWNER: &str = "x-amz-expected-bucket-owner";
@@ -26,7 +26,7 @@ pub fn is_configuration(head: &Parts, key: &str) -> bool {
     key.is_empty() && is_method && names.any(|name| name == "notification")
 }
 
-/// Answers a request for the configuration of a bucket's events.
+/// Handles a request for the configuration of a bucket's events.
 pub async fn configure(cx: &Context, head: &Parts, bucket: &str, body: &[u8]) -> Response<Bytes> {
     let region = match region(cx, head, bucket).await {
         Ok(region) => region,
@@ -39,16 +39,15 @@ pub async fn configure(cx: &Context, head: &Parts, bucket: &str, body: &[u8]) ->
     done.unwrap_or_else(|refusal| refusal.answer(&cx.asked.id))
 }
 
-/// The answer of S3 about the region of a bucket. A text alone would be the line break after the
-/// XML declaration.
+/// The S3 response with the region of a bucket. A text alone would be the line break after the XML
+/// declaration.
 #[derive(Default, Deserialize)]
 struct Location {
     #[serde(rename = "$text", default)]
     region: String,
 }
 
-/// Asks S3 for the region of a bucket. The error is the answer of S3 about a bucket that does not
-/// exist.
+/// Asks S3 for the region of a bucket. The error is S3's response for a bucket that does not exist.
 async fn region(cx: &Context, head: &Parts, bucket: &str) -> Result<String, Box<Response<Bytes>>> {
     let mut request = Request::get(format!("/{bucket}?location"));
     if let Some(owner) = head.headers.get(EXPECTED_OWNER) {
@@ -104,7 +103,7 @@ async fn put(
     Ok(Response::new(Bytes::new()))
 }
 
-/// Checks that all targets take events of the bucket.
+/// Checks that all targets accept events from the bucket.
 async fn check_targets(cx: &Context, bucket: &str, entries: &[Entry]) -> Result<(), Refusal> {
     let mut refused = Vec::new();
     for rule in rules(entries) {

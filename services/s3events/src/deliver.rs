@@ -1,4 +1,4 @@
-//! The delivery of an event to its targets. The log keeps a delivery that a target does not take,
+//! The delivery of an event to its targets. The log keeps a delivery that a target does not accept,
 //! so no event is lost.
 
 use std::time::Duration;
@@ -19,21 +19,21 @@ use crate::configuration::{Bucket, Entry, rules};
 use crate::follow;
 use crate::record::Event;
 
-/// The name of EventBridge among targets, which have ARNs otherwise.
+/// The target name for EventBridge. Other targets are named by ARN.
 const EVENT_BRIDGE: &str = "events";
-/// The name of the wait for the end of a restoration.
+/// The target name for waiting until a restore completes.
 const RESTORATION: &str = "restoration";
-/// The number of deliveries at the same time for one request.
+/// The number of concurrent deliveries per request.
 const AT_A_TIME: usize = 16;
-/// The attempts that a target gets that does not exist or does not allow the event. Other gateways
-/// may know of a new target a moment later.
+/// The number of attempts for a target that does not exist or denies the event. Other gateways may
+/// learn of a new target a moment later.
 const REFUSED_MAX: u32 = 4;
-/// The longest time for a target that does not answer.
+/// How long a target that does not respond is retried.
 const GIVE_UP: Duration = Duration::from_hours(24);
-/// The longest time for a restoration: "Bulk retrievals: 5-12 hours", "Deep Archive: within 48
+/// The maximum duration of a restore: "Bulk retrievals: 5-12 hours", "Deep Archive: within 48
 /// hours".
 const RESTORATION_MAX: Duration = Duration::from_hours(72);
-/// The longest pause between two attempts.
+/// The maximum delay between attempts.
 const PAUSE_MAX: Duration = Duration::from_mins(10);
 
 /// The details of a delivery.
@@ -58,8 +58,8 @@ pub(crate) fn targets<'a>(
         .chain(bridge)
 }
 
-/// Hands events over to their targets. When this returns, each target has its events, or the log
-/// owes them.
+/// Delivers events to their targets. When this returns, each target has received its events, or
+/// they are queued in the log.
 pub(crate) async fn hand_over(
     cx: &Context,
     (name, bucket): (&str, &Bucket),
@@ -81,7 +81,7 @@ pub(crate) async fn hand_over(
         .await
 }
 
-/// Has the event of a finished restoration follow that of its beginning.
+/// Schedules the event for a completed restore to follow the event for its start.
 pub(crate) async fn await_restoration(
     cx: &Context,
     name: &str,
@@ -105,7 +105,7 @@ fn delivery(name: &str, event: &Event, to: &str, message: &Value) -> Result<Deli
     })
 }
 
-/// Makes one attempt of a delivery.
+/// Attempts a delivery.
 pub(crate) fn deliver<'a>(cx: &'a Context, attempt: &'a Attempt) -> Delivering<'a> {
     Box::pin(async move {
         let Ok(details) = attempt.details.read::<Details>() else {
@@ -137,7 +137,7 @@ fn failed(reason: String) -> Outcome {
     Outcome::Failed { reason }
 }
 
-/// Looks whether a restoration has ended, and hands over its event then.
+/// Checks whether a restore has completed, and if so delivers its event.
 async fn restoration(cx: &Context, name: &str, attempt: &Attempt) -> Outcome {
     let event: Result<Event, _> = hearth_core::json::from_slice(&attempt.payload);
     let again = Outcome::Again {
@@ -223,8 +223,8 @@ pub(crate) async fn exists(cx: &Context, target: &str) -> bool {
     found.map_or_else(|failure| !failure.is_missing(), |()| true)
 }
 
-/// Tries a new target. Queues and topics get a test event, and functions are asked alone. The error
-/// is AWS's reason for the refusal.
+/// Tests a new target. Queues and topics get a test event; for functions only the permission is
+/// checked. The error is AWS's reason for the rejection.
 pub(crate) async fn test(cx: &Context, bucket: &str, target: &str) -> Result<(), Failure> {
     Target::new(target).check_configurer(cx)?;
     if Arn::parts(target).service == "lambda" {

@@ -1,5 +1,5 @@
-//! The events of a request that S3 answers. The gateway hands them over before the client gets the
-//! answer, so that a client never has an answer without the events.
+//! The events of a request that S3 handles. The gateway delivers them before the client gets the
+//! response, so a client never sees a response without the events.
 
 use std::sync::Arc;
 
@@ -23,7 +23,7 @@ use crate::record::{Cause, Event, Object, encoded};
 
 const CONTENT_MD5: HeaderName = HeaderName::from_static("content-md5");
 const TRACE: HeaderName = HeaderName::from_static("x-amzn-trace-id");
-/// The element by which a client asks for the failures alone.
+/// The element by which a client requests only the failures.
 const QUIET: &str = "<Quiet>true</Quiet>";
 
 /// A request that has events, or that changes a document about its bucket.
@@ -45,7 +45,7 @@ pub struct Followed {
     is_quiet: bool,
 }
 
-/// The answer to the deletion of several objects.
+/// The response to a multi-object delete.
 #[derive(Serialize, Deserialize)]
 #[serde(rename = "DeleteResult")]
 struct Deletions {
@@ -81,8 +81,8 @@ struct Failed {
 }
 
 impl Followed {
-    /// Returns a request that is followed. For a bucket without a configuration this is one look
-    /// into the memory of the gateway.
+    /// Returns the request, if it must be tracked. For a bucket without a configuration this is a
+    /// single in-memory lookup.
     ///
     /// # Errors
     /// The gateway has just started, and cannot learn whether the bucket has a configuration.
@@ -143,7 +143,7 @@ impl Followed {
         matches!(self.change, Change::Objects | Change::Policy)
     }
 
-    /// Notes what the request is about to change. Returns the body for S3.
+    /// Records what the request is about to change. Returns the body for S3.
     ///
     /// # Errors
     /// The request has a policy that cannot be evaluated.
@@ -163,7 +163,7 @@ impl Followed {
             Ok(text) if self.change == Change::Objects && text.contains(QUIET) => text,
             _ => return Ok(body),
         };
-        // A quiet answer does not say which versions and markers there are now.
+        // A quiet response does not say which versions and markers there are now.
         self.is_quiet = true;
         let body = Bytes::from(text.replace(QUIET, ""));
         let headers = &mut head.headers;
@@ -196,16 +196,16 @@ impl Followed {
         self.version.as_deref()
     }
 
-    /// Hands the events of a request over, and returns the answer for the client.
+    /// Delivers the events of a request, and returns the response for the client.
     ///
     /// # Errors
-    /// Neither the targets nor the log take the events, or a document cannot be changed.
+    /// Neither the targets nor the log accept the events, or a document cannot be changed.
     pub async fn after(
         &self,
         cx: &Context,
         response: Response<Bytes>,
     ) -> Result<Response<Bytes>, Error> {
-        // A copy or an upload may fail after the head of the answer.
+        // A copy or an upload may fail after the response head is sent.
         let is_error = |body: &[u8]| String::from_utf8_lossy(body).contains("<Error>");
         let is_single = matches!(self.change, Change::Object(_));
         if !response.status().is_success() || is_single && is_error(response.body()) {
@@ -335,7 +335,7 @@ impl Deleted {
     }
 }
 
-/// Returns the answer with the failures alone.
+/// Returns the response with only the failures.
 fn quiet(mut answer: Deletions) -> Result<Bytes, Error> {
     answer.all.retain(|one| matches!(one, Deletion::Error(_)));
     let text = quick_xml::se::to_string(&answer);
@@ -375,7 +375,7 @@ fn expiry(restore: &str) -> Option<u64> {
     u64::try_from(seconds.saturating_mul(1_000)).ok()
 }
 
-/// Asks S3 about an object.
+/// Queries S3 about an object.
 async fn ask(
     cx: &Context,
     method: Method,

@@ -1,13 +1,13 @@
 //! Events of the objects in S3 buckets, and the policies of the buckets. Source:
 //! <https://docs.aws.amazon.com/AmazonS3/latest/userguide/EventNotifications.html>
 //!
-//! S3 itself is a server outside the cluster, or the embedded one. Gateways pass requests on to it,
+//! S3 itself is a server outside the cluster, or the embedded one. Gateways forward requests to it,
 //! and this crate adds the events:
 //! - `configuration` has the configuration of a bucket with its rules, and `configure` the two
 //!   requests for it.
-//! - `change` finds the event in the head of a request, and `follow` completes it from the answer.
-//! - `record` writes the event as functions, queues, topics and EventBridge get it.
-//! - `deliver` hands an event over to its targets.
+//! - `change` finds the event in the request head, and `follow` completes it from the response.
+//! - `record` writes the event as functions, queues, topics and EventBridge receive it.
+//! - `deliver` delivers an event to its targets.
 //! - `report` reads the events that other servers report by webhooks.
 //! - `policy` has the policies of buckets, which gateways evaluate.
 
@@ -38,7 +38,7 @@ pub use report::report;
 /// The name of S3 in policies.
 const S3: &str = "s3.amazonaws.com";
 
-/// The service has no operations of its own. Requests for S3 bring the work.
+/// The service has no operations of its own. Its work is triggered by S3 requests.
 static MODEL: LazyLock<Model> = LazyLock::new(|| {
     Model::read(
         r#"{
@@ -66,8 +66,8 @@ fn arn(bucket: &str) -> String {
     format!("arn:aws:s3:::{bucket}")
 }
 
-/// Returns a document about a bucket. The memory of the gateway has it, except for a moment after
-/// the gateway's start.
+/// Returns a document about a bucket. The gateway has it in memory, except for a moment after the
+/// gateway's start.
 async fn known<T: Watched>(cx: &Context, bucket: &str) -> Result<Option<Arc<T::View>>, Error> {
     if cx.platform.mirror().is_complete() {
         return Ok(cx.watched::<T>(bucket));
@@ -76,12 +76,12 @@ async fn known<T: Watched>(cx: &Context, bucket: &str) -> Result<Option<Arc<T::V
     Ok(found.map(|found| Arc::new(T::view(found))))
 }
 
-/// The last number of an event of this gateway.
+/// The last event sequence number of this gateway.
 #[derive(Debug, Default)]
 struct Sequence(AtomicU64);
 
 impl Sequence {
-    /// Returns a text that is greater than those of earlier events: "The sequencer key provides a
+    /// Returns a string that is greater than those of earlier events: "The sequencer key provides a
     /// way to determine the sequence of events."
     fn next(cx: &Context) -> String {
         let now = cx.platform.unix_ms() << 20;

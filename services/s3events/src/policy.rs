@@ -1,4 +1,4 @@
-//! The policies of buckets. S3 keeps the documents for its clients, and gateways evaluate them. So
+//! The policies of buckets. S3 stores the documents for its clients, and gateways evaluate them. So
 //! each gateway has them in its memory. Source:
 //! <https://docs.aws.amazon.com/AmazonS3/latest/userguide/bucket-policies.html>
 
@@ -45,7 +45,7 @@ pub async fn policy_of(cx: &Context, bucket: &str) -> Result<Option<Arc<Policy>>
     crate::known::<BucketPolicy>(cx, bucket).await
 }
 
-/// Stores the new policy of a bucket. `None` deletes the known one.
+/// Stores the new policy of a bucket. `None` deletes the existing one.
 pub(crate) async fn keep(
     cx: &Context,
     bucket: &str,

@@ -1,4 +1,4 @@
-//! The event of an object, in the forms of the targets. Sources:
+//! The event of an object, in the format of each target. Sources:
 //! - <https://docs.aws.amazon.com/AmazonS3/latest/userguide/notification-content-structure.html>
 //! - <https://docs.aws.amazon.com/AmazonS3/latest/userguide/ev-events.html>
 
@@ -12,7 +12,7 @@ use time::macros::format_description;
 
 use crate::change::{DELETED, MARKED, RESTORED};
 
-/// The characters of keys that events have as they are.
+/// The key characters that are not encoded in events.
 const KEY: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'-')
     .remove(b'.')
@@ -29,7 +29,7 @@ pub(crate) struct Event {
     pub(crate) name: String,
     pub(crate) key: String,
     pub(crate) object: Object,
-    /// The text by which the events of a key are ordered.
+    /// The string by which the events of a key are ordered.
     pub(crate) sequencer: String,
     pub(crate) at_ms: u64,
     pub(crate) cause: Cause,
@@ -51,22 +51,22 @@ pub(crate) struct Object {
 pub(crate) struct Cause {
     /// The id of the caller.
     pub(crate) principal: String,
-    /// The address of the client.
+    /// The IP address of the client.
     pub(crate) source: String,
     pub(crate) request_id: String,
     /// S3's second id of the request.
     pub(crate) host_id: String,
-    /// The trace in the form of the header `X-Amzn-Trace-Id`.
+    /// The trace in the format of the header `X-Amzn-Trace-Id`.
     pub(crate) trace: String,
 }
 
-/// Returns the id of a customer, which AWS shows in the place of the account.
+/// Returns the id of a customer, which AWS shows instead of the account.
 fn owner(account: &AccountId) -> String {
     let digest = md5::compute(account.as_str());
     format!("A{}", &format!("{digest:X}")[..13])
 }
 
-/// Returns a key as events have it: "URL encoded", with `+` for spaces.
+/// Returns a key in the event format: "URL encoded", with `+` for spaces.
 pub(crate) fn encoded(key: &str) -> String {
     utf8_percent_encode(key, KEY)
         .to_string()
@@ -94,7 +94,7 @@ impl Event {
         groups.iter().any(|group| self.name.starts_with(group))
     }
 
-    /// Returns the facts about the object that this kind of event has: size, tag and sequencer.
+    /// Returns the object attributes that this kind of event has: size, tag and sequencer.
     fn facts(&self) -> (Value, Value, Value) {
         let Object { size, etag, .. } = &self.object;
         let is_setting = self.is_of(&["ObjectTagging", "ObjectAcl"]);
@@ -117,7 +117,7 @@ impl Event {
         let cause = &self.cause;
         let is_setting = sequencer.is_null();
         let owner = owner(cx.account());
-        // S3 itself ends a restoration.
+        // S3 itself completes a restore.
         let principal = match self.name == RESTORED {
             true => format!("AmazonCustomer:{owner}"),
             false => cause.principal.clone(),

@@ -1,4 +1,4 @@
-//! The errors of S3 as documents.
+//! S3 errors as XML documents.
 
 use bytes::Bytes;
 use hearth_kit::{Error, Failure};
@@ -6,7 +6,7 @@ use http::header::{CONTENT_TYPE, HeaderValue};
 use http::{Response, StatusCode};
 use quick_xml::escape::escape;
 
-/// An error of S3.
+/// An S3 error.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Refusal {
     status: u16,
@@ -17,7 +17,7 @@ pub(crate) struct Refusal {
 }
 
 impl Refusal {
-    /// Returns the refusal of an invalid argument.
+    /// Returns the error for an invalid argument.
     pub(crate) fn invalid(message: &str, name: &str, value: &str) -> Self {
         let more = [("ArgumentName", name), ("ArgumentValue", value)];
         Self {
@@ -26,7 +26,7 @@ impl Refusal {
         }
     }
 
-    /// Returns the refusal of targets, each with its reason.
+    /// Returns the error for invalid targets, each with its reason.
     pub(crate) fn of_targets(targets: Vec<(String, String)>) -> Self {
         let more = targets.into_iter().zip(1..);
         let more = more.flat_map(|((name, reason), number)| {
@@ -55,7 +55,7 @@ impl Refusal {
         }
     }
 
-    /// Returns the answer with the error.
+    /// Returns the error response.
     pub(crate) fn answer(&self, request_id: &str) -> Response<Bytes> {
         let own = [("Code", &self.code), ("Message", &self.message)];
         let own = own.into_iter().map(|(name, text)| (name, text.as_str()));
@@ -83,7 +83,7 @@ impl From<Error> for Refusal {
     }
 }
 
-/// Returns an answer with a document.
+/// Returns a response with an XML document.
 pub(crate) fn document(text: String) -> Response<Bytes> {
     let declaration = "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n";
     let mut response = Response::new(Bytes::from(format!("{declaration}{text}")));

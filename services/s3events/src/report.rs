@@ -1,5 +1,5 @@
 //! The events that an S3 server reports by webhooks: writes that did not pass through Hearth. MinIO
-//! and RustFS have AWS's records with a few names of their own. Source:
+//! and RustFS use AWS's record format with a few names of their own. Source:
 //! <https://min.io/docs/minio/linux/administration/monitoring/publish-events-to-webhook.html>
 
 use hearth_kit::{Context, Error};
@@ -12,7 +12,7 @@ use crate::configuration::{Bucket, is_known};
 use crate::deliver::hand_over;
 use crate::record::{Cause, Event, Object};
 
-/// MinIO's names of events, with AWS's.
+/// MinIO's event names, mapped to AWS's.
 const NAMES: [(&str, &str); 2] = [
     ("ObjectCreated:PutTagging", "ObjectTagging:Put"),
     ("ObjectCreated:DeleteTagging", "ObjectTagging:Delete"),
@@ -116,11 +116,11 @@ impl Record {
     }
 }
 
-/// Hands over the events of a webhook. `own_key` is the access key of the gateways: the events of
-/// their requests were handed over already.
+/// Delivers the events of a webhook. `own_key` is the access key of the gateways: the events of
+/// their requests were delivered already.
 ///
 /// # Errors
-/// The body is no report, or neither the targets nor the log take the events.
+/// The body is not a report, or neither the targets nor the log accept the events.
 pub async fn report(cx: &Context, body: &[u8], own_key: &str) -> Result<(), Error> {
     let report: Report = hearth_core::json::from_slice(body)
         .map_err(|error| Error::validation(format!("The report cannot be read: {error}")))?;

@@ -1,4 +1,4 @@
-//! Tests of requests to a stand-in of S3, with targets that keep what they get.
+//! Tests of requests to a fake S3, with targets that record what they receive.
 
 use std::sync::{Arc, Mutex};
 
@@ -13,10 +13,10 @@ use serde_json::{Value, json};
 
 use crate::{Followed, configure, is_configuration, policy_of, report, service};
 
-/// The inputs that targets got.
+/// The inputs that targets received.
 type Taken = &'static Mutex<Vec<Value>>;
 
-/// Returns a service with one operation, which notes its inputs.
+/// Returns a service with one operation, which records its inputs.
 fn target(name: &str, operation: &'static str, taken: Taken) -> Service {
     let members = [
         "Entries",
@@ -167,7 +167,7 @@ fn each_change_of_an_object_has_its_event() {
         ("PUT", "/b/k?acl", vec![]),
         ("DELETE", "/b/k", vec!["ObjectRemoved:Delete"]),
         ("GET", "/b/k", vec![]),
-        // The upload fails after the head of the answer.
+        // The upload fails after the response head is sent.
         ("POST", "/b/k?uploadId=1", vec![]),
         (
             "POST",

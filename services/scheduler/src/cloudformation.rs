@@ -43,13 +43,13 @@ const TYPES: &[Type] = &[
     },
 ];
 
-/// Makes or changes a schedule. Both operations take all of its properties.
+/// Creates or updates a schedule. Both operations accept all of its properties.
 async fn schedule(job: &Job<'_>, operation: &str) -> Result<Physical, Failure> {
     let name = job.id_or_name("Name", 64);
     let mut input = job.properties.clone();
     input.insert("Name".to_owned(), name.as_str().into());
     let answer = match job.call(SERVICE, operation, Value::Object(input)).await {
-        // A gateway that died had made it.
+        // A gateway created it and then died.
         Err(failure) if failure.is_taken() || failure.code == "ConflictException" => {
             match operation == "CreateSchedule" && job.is_own("Name") {
                 true => {

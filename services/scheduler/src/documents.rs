@@ -5,17 +5,17 @@ use serde::{Deserialize, Serialize};
 
 use crate::model::Target;
 
-/// Groups of an account: "Schedule groups: 500".
+/// The maximum number of groups per account: "Schedule groups: 500".
 pub(crate) const GROUPS_MAX: u32 = 500;
-/// Schedules of an account. The limit is Hearth's own.
+/// The maximum number of schedules per account. The limit is Hearth's own.
 pub(crate) const SCHEDULES_MAX: u32 = 100_000;
 
-/// The creation of a document.
+/// When and by which request a document was created.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Origin {
     /// The time in milliseconds since 1970.
     pub(crate) created_ms: u64,
-    /// The `ClientToken` of the request. The same request again is no conflict.
+    /// The `ClientToken` of the request. Repeating the request is not a conflict.
     pub(crate) token: Option<String>,
 }
 
@@ -35,11 +35,11 @@ impl Stored for Group {
 pub(crate) struct Schedule {
     pub(crate) origin: Origin,
     pub(crate) modified_ms: u64,
-    /// The random id of this state of the schedule. Ticks of earlier states are void.
+    /// The random id of this revision of the schedule. Ticks of earlier revisions are discarded.
     pub(crate) series: String,
     pub(crate) times: Times,
     pub(crate) is_enabled: bool,
-    /// The length of the window in which the call may come after its time.
+    /// The length of the window in which the call may happen after its scheduled time.
     pub(crate) window_minutes: Option<u32>,
     pub(crate) description: Option<String>,
     /// The key that the caller named. The cluster's own key encrypts all documents.

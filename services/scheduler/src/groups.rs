@@ -14,14 +14,14 @@ use crate::model::{
 };
 use crate::{DEFAULT_GROUP, after, invalid, limit};
 
-/// The schedules that one transaction deletes.
+/// The number of schedules that one transaction deletes.
 const DELETED: usize = 200;
 
 pub(crate) fn arn(cx: &Context, name: &str) -> String {
     cx.arn("scheduler", &format!("schedule-group/{name}"))
 }
 
-/// Reads a group. The first request for the default group makes it.
+/// Reads a group. The first request for the default group creates it.
 ///
 /// # Errors
 /// The account has no such group.
@@ -165,7 +165,7 @@ pub(crate) async fn tags(cx: &Context, request: TagRequest) -> Result<Tags, Erro
     let missing = |name| Error::new(codes::RESOURCE_NOT_FOUND, format!("{name} does not exist."));
     let name = request.resource.strip_prefix(&arn(cx, ""));
     let name = name.ok_or_else(|| missing(request.resource.as_str()))?;
-    // This creates the default group at its first use.
+    // This creates the default group on first use.
     find(cx, name).await?;
     cx.apply_tags::<Group>(name, &request)
         .await?

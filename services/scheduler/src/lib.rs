@@ -27,12 +27,12 @@ use serde_json::{Map, Value};
 static MODEL: LazyLock<Model> =
     LazyLock::new(|| Model::read(include_str!("../model.json")).refusing_with(VALIDATION));
 
-/// The code of refused inputs. The model writes the message's member with a capital letter.
+/// The error code for rejected input. The model capitalizes the name of the message member.
 const VALIDATION: ErrorCode = model::codes::VALIDATION.with_capital();
 
 /// The name of the service in the trust policies of roles.
 const PRINCIPAL: &str = "scheduler.amazonaws.com";
-/// The group of schedules that name none.
+/// The group for schedules that do not name one.
 const DEFAULT_GROUP: &str = "default";
 
 /// Returns the service with its operations and their handlers.
@@ -61,7 +61,7 @@ pub fn service() -> Service {
         .delivering(ticks::attempt)
 }
 
-/// Returns the ARN of the resource that policies are asked about.
+/// Returns the ARN of the resource that policies are evaluated for.
 fn resources(scope: Scope<'_>, operation: &str, members: &Map<String, Value>) -> Vec<String> {
     let text = |member: &str| members.get(member).and_then(Value::as_str);
     if let Some(arn) = text("ResourceArn") {
@@ -76,18 +76,18 @@ fn resources(scope: Scope<'_>, operation: &str, members: &Map<String, Value>) ->
     vec![scope.arn("scheduler", &resource)]
 }
 
-/// Returns the refusal of an input.
+/// Returns the error for invalid input.
 fn invalid(text: impl Into<String>) -> Error {
     Error::new(VALIDATION, text)
 }
 
-/// Returns the name in a token of a list.
+/// Returns the name in a pagination token.
 fn after(token: Option<&str>) -> Result<Option<String>, Error> {
     let read = |token| hearth_kit::page::after(token).ok_or_else(|| invalid("Invalid NextToken."));
     token.map(read).transpose()
 }
 
-/// Returns the `MaxResults` of a list, which the model keeps between 1 and 100.
+/// Returns the `MaxResults` of a list, which the model constrains to between 1 and 100.
 fn limit(max_results: Option<i32>) -> usize {
     max_results.map_or(100, |max| usize::try_from(max).unwrap_or(100))
 }

@@ -1,4 +1,4 @@
-//! Schedules: their life and their settings.
+//! Schedules: their lifecycle and their settings.
 
 use std::collections::BTreeMap;
 
@@ -40,7 +40,7 @@ fn ms(at: Timestamp) -> u64 {
 /// Reads the settings of a new schedule.
 ///
 /// # Errors
-/// Those of AWS for impossible settings.
+/// AWS's errors for invalid settings.
 fn read(cx: &Context, input: CreateScheduleInput) -> Result<Schedule, Error> {
     let times = Times {
         expression: input.schedule_expression,
@@ -101,7 +101,7 @@ pub(crate) async fn create_schedule(
     let name = document(input.group_name.clone(), input.name.clone());
     let schedule = read(cx, input)?;
     let (group, short) = name.split_once('/').unwrap_or_default();
-    // The first tick is void if the schedule is not stored.
+    // The first tick is discarded if the schedule is not stored.
     ticks::promise_first(cx, &name, &schedule).await?;
     let made = CreateScheduleOutput {
         schedule_arn: Some(arn(cx, &name)),

@@ -7,11 +7,11 @@ use serde_json::Value;
 
 use crate::model::{RetryPolicy, Target};
 
-/// The longest time for which a call is tried, in seconds.
+/// The maximum time for which a call is retried, in seconds.
 const AGE_MAX_S: i32 = 86_400;
 /// The maximum number of retries.
 const RETRIES_MAX: i32 = 185;
-/// The beginning of ARNs that name an operation.
+/// The prefix of ARNs that name an operation.
 const UNIVERSAL: &str = "arn:aws:scheduler:::aws-sdk:";
 /// The services whose names in AWS's SDK for Java differ from their names here.
 const RENAMED: [(&str, &str); 4] = [
@@ -20,7 +20,7 @@ const RENAMED: [(&str, &str); 4] = [
     ("sfn", "stepfunctions"),
     ("apigatewayv2", "apigatewayv2"),
 ];
-/// The services that a server outside may have.
+/// The services that an external server may provide.
 const OUTSIDE: [&str; 3] = ["dynamodb", "kinesis", "sqs"];
 
 /// An operation with its input.
@@ -30,7 +30,8 @@ struct Call {
     input: Value,
 }
 
-/// Returns the policy for retries with its defaults: age in seconds, and number.
+/// Returns the retry policy with its defaults: the maximum age in seconds, and the number of
+/// retries.
 pub(crate) fn retries(target: &Target) -> (i32, i32) {
     let policy = target.retry_policy.clone().unwrap_or_default();
     (
@@ -39,7 +40,7 @@ pub(crate) fn retries(target: &Target) -> (i32, i32) {
     )
 }
 
-/// Returns a target as answers show it, with the defaults of its policy.
+/// Returns a target in the response format, with the defaults of its retry policy.
 pub(crate) fn shown(target: Target) -> Target {
     let (age, attempts) = retries(&target);
     Target {
@@ -54,7 +55,7 @@ pub(crate) fn shown(target: Target) -> Target {
 /// Checks that Hearth can call a target.
 ///
 /// # Errors
-/// The reason why not.
+/// The reason why it cannot.
 pub(crate) fn check(cx: &Context, target: &Target) -> Result<(), String> {
     let (arn, input) = (&target.arn, target.input.as_deref().unwrap_or("{}"));
     let Some(named) = arn.strip_prefix(UNIVERSAL) else {

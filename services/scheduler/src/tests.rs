@@ -1,4 +1,5 @@
-//! Schedules on a platform in memory, with a queue service that notes what it gets.
+//! Tests of schedules on an in-memory platform, with a fake queue service that records what it
+//! receives.
 
 use std::sync::{Arc, Mutex};
 
@@ -15,10 +16,10 @@ use crate::ticks;
 const NOW_MS: u64 = 1_700_000_000_000;
 const MINUTE_MS: u64 = 60_000;
 
-/// The inputs that the queue service got.
+/// The inputs that the queue service received.
 type Seen = Arc<Mutex<Vec<Value>>>;
 
-/// Makes a queue service. The queue `gone` does not exist.
+/// Creates a fake queue service. The queue `gone` does not exist.
 fn queues(seen: &Seen) -> Service {
     let any = json!({"shape": "Any"});
     let model = json!({
@@ -105,7 +106,7 @@ impl World {
         self.call("CreateSchedule", input)
     }
 
-    /// Lets minutes pass, and returns the inputs of the calls meanwhile.
+    /// Advances the clock by some minutes, and returns the inputs of the calls made meanwhile.
     fn pass(&self, minutes: u64) -> Vec<String> {
         for _ in 0..minutes {
             run(self.memory.make_deliveries(self.cx.account()));
@@ -127,7 +128,7 @@ fn each_time_has_one_call() {
         world.pass(4),
         ["2023-11-14T22:13:20Z", "2023-11-14T22:15:20Z"]
     );
-    // No gateway works for a while. The calls come late.
+    // No gateway runs for a while. The calls happen late.
     world.memory.advance(6 * MINUTE_MS);
     assert_eq!(world.pass(1).len(), 4);
     let changed = json!({"Name": "s", "ScheduleExpression": "cron(30 22 * * ? *)",

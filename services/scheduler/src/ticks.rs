@@ -1,7 +1,7 @@
-//! Ticks: the times of schedules as deliveries. The message log always has the next tick of each
-//! schedule. A tick asks for the one after it and for the call of the target. Both have ids that
-//! every gateway computes alike, so each happens once, and ticks that fall due while no gateway
-//! runs come late.
+//! Ticks: the scheduled times as deliveries. The message log always holds the next tick of each
+//! schedule. A tick queues the following tick and the call of the target. Both have ids that every
+//! gateway computes identically, so each happens once, and ticks that fall due while no gateway is
+//! running fire late.
 
 use std::time::Duration;
 
@@ -20,24 +20,24 @@ use crate::model::Target;
 use crate::schedules::arn;
 use crate::targets;
 
-/// The longest pause. A tick further away comes back meanwhile, and ends if its schedule has
-/// changed.
+/// The maximum delay. A tick that is further away is redelivered in the meantime, and is dropped if
+/// its schedule has changed.
 const DELAY_MAX: Duration = Duration::from_hours(24);
-/// The longest time in which a schedule is stored. Requests end sooner.
+/// The maximum time it takes to store a schedule. Requests complete sooner.
 const STORED_WITHIN: Duration = Duration::from_mins(1);
-/// The first pause of a tick that waits for its schedule. Each pause is longer.
+/// The first delay of a tick that waits for its schedule. Each further delay is longer.
 const SOON: Duration = Duration::from_millis(50);
-/// The pause after the store or the log did not answer.
+/// The delay after the store or the log did not respond.
 const AFTER_FAILURE: Duration = Duration::from_secs(5);
-/// The longest pause between two calls.
+/// The maximum delay between two calls.
 const PAUSE_MAX_S: u64 = 300;
 
 /// The details of a delivery.
 #[derive(Debug, Serialize, Deserialize)]
 enum Owed {
-    /// A time of a schedule.
+    /// A scheduled time.
     Tick {
-        /// [`Schedule::series`]. A tick of another state of the schedule is void.
+        /// [`Schedule::series`]. A tick of another revision of the schedule is discarded.
         series: String,
         at_ms: u64,
     },
@@ -56,7 +56,7 @@ struct Calling {
     ends: Option<String>,
 }
 
-/// Returns an id for a text, in the form of a UUID.
+/// Derives a UUID-formatted id from a string.
 fn id(text: &str) -> String {
     let hex = hex::encode(&Sha256::digest(text)[..16]);
     let parts = [
@@ -79,11 +79,11 @@ fn delivery(name: &str, owed: &Owed, payload: Bytes) -> Result<Delivery, Error> 
     })
 }
 
-/// Asks for the first tick of a new state of a schedule, before the state is stored. A tick that
-/// comes too early waits for the schedule.
+/// Queues the first tick of a new schedule revision, before the revision is stored. A tick that
+/// arrives too early waits for the schedule.
 ///
 /// # Errors
-/// The log does not take the tick.
+/// The log does not accept the tick.
 pub(crate) async fn promise_first(cx: &Context, name: &str, new: &Schedule) -> Result<(), Error> {
     let first = new.times.first(new.modified_ms).filter(|_| new.is_enabled);
     match first {
@@ -92,13 +92,13 @@ pub(crate) async fn promise_first(cx: &Context, name: &str, new: &Schedule) -> R
     }
 }
 
-/// Returns the pause until a time. It is zero if the time has come.
+/// Returns the delay until a time. It is zero if the time has come.
 fn pause(cx: &Context, at_ms: u64) -> Duration {
     let pause = at_ms.saturating_sub(cx.platform.unix_ms());
     Duration::from_millis(pause).min(DELAY_MAX)
 }
 
-/// Asks for a tick.
+/// Queues a tick.
 async fn promise(cx: &Context, name: &str, (series, at_ms): (&str, u64)) -> Result<(), Error> {
     let series = series.to_owned();
     let id = id(&format!("{series} {at_ms}"));
@@ -106,7 +106,7 @@ async fn promise(cx: &Context, name: &str, (series, at_ms): (&str, u64)) -> Resu
     cx.promise_once(id, pause(cx, at_ms), tick).await
 }
 
-/// Makes an attempt of a delivery.
+/// Attempts a delivery.
 pub(crate) fn attempt<'a>(cx: &'a Context, attempt: &'a Attempt) -> Delivering<'a> {
     Box::pin(async move {
         let name = &attempt.to;
@@ -128,7 +128,7 @@ pub(crate) fn attempt<'a>(cx: &'a Context, attempt: &'a Attempt) -> Delivering<'
     })
 }
 
-/// Meets a tick that was promised some time ago.
+/// Handles a tick that was queued earlier.
 async fn tick(
     cx: &Context,
     name: &str,
@@ -264,7 +264,7 @@ impl Calling {
         targets::send(&self.role(cx, name)?, &self.target, input).await
     }
 
-    /// Returns the pause before the next call, if there is one.
+    /// Returns the delay before the next call, if there is one.
     fn retry(&self, cx: &Context, failure: &Failure, number: u32) -> Option<Duration> {
         let (age_s, retries) = targets::retries(&self.target);
         let seconds = PAUSE_MAX_S.min(1 << number.min(16));

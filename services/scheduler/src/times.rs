@@ -29,7 +29,7 @@ impl Zone for Named {
                 Time::from_hms(hour, minute, second).ok()?,
             ))
         };
-        // Both crates have the years of all schedules.
+        // Both crates support all years that schedules can have.
         local().unwrap_or(utc)
     }
 
@@ -57,8 +57,8 @@ fn zone(name: Option<&str>) -> Option<Named> {
     TimeZone::get(name.unwrap_or("UTC")).ok().map(Named)
 }
 
-/// Reads an expression. Unlike EventBridge's rules, schedules take `rate(5 minute)` and
-/// `rate(1 hours)`, too.
+/// Parses an expression. Unlike EventBridge's rules, schedules accept `rate(5 minute)` and `rate(1
+/// hours)`, too.
 fn read(text: &str) -> Option<Expression> {
     let rate = || {
         let (count, unit) = text.strip_prefix("rate(")?.split_once(' ')?;
@@ -74,7 +74,7 @@ impl Times {
     /// Checks the expression, the time zone and the dates.
     ///
     /// # Errors
-    /// AWS's text.
+    /// AWS's error message.
     pub(crate) fn check(&self) -> Result<(), String> {
         if read(&self.expression).is_none() {
             return Err(format!("Invalid Schedule Expression {}.", self.expression));
@@ -91,8 +91,8 @@ impl Times {
         }
     }
 
-    /// Returns the first time of a schedule that is made or changed now. A rate begins at once, or
-    /// at the start date.
+    /// Returns the first time of a schedule that is created or updated now. A rate starts
+    /// immediately, or at the start date.
     pub(crate) fn first(&self, now_ms: u64) -> Option<u64> {
         let start = self.start_ms.unwrap_or_default();
         let expression = read(&self.expression)?;

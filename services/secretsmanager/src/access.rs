@@ -1,5 +1,5 @@
-//! The access to a secret: the caller's policies, the secret's resource policy, and its KMS key. Source:
-//! <https://docs.aws.amazon.com/secretsmanager/latest/userguide/auth-and-access.html>
+//! Access control for a secret: the caller's policies, the secret's resource policy, and its KMS
+//! key. Source: <https://docs.aws.amazon.com/secretsmanager/latest/userguide/auth-and-access.html>
 
 use hearth_aws_protocol::model::Operation;
 use hearth_core::policy::Policy;

@@ -1,4 +1,4 @@
-//! The questions that operations ask the caller's policies.
+//! Tests of the permission checks that operations make against the caller's policies.
 
 use hearth_kit::{Error, Permissions, Question, run};
 use serde_json::{Value, json};

@@ -63,7 +63,8 @@ const TYPES: &[Type] = &[
     },
 ];
 
-/// Returns the value of a secret: the given one, or one that is made by the rules of the template.
+/// Returns the value of a secret: the given one, or one that is generated according to the
+/// template.
 async fn secret_value(job: &Job<'_>) -> Result<Option<String>, Failure> {
     let Some(rules) = job.property("GenerateSecretString") else {
         return Ok(job.text("SecretString"));

@@ -36,7 +36,7 @@ pub(crate) struct Secret {
     pub(crate) versions: Versions,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) rotation: Option<Rotation>,
-    /// Whether the secret has ever had tags. Answers then show an empty list, as AWS's do.
+    /// Whether the secret has ever had tags. Responses then show an empty list, as AWS's do.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) was_tagged: bool,
 }
@@ -62,7 +62,7 @@ pub(crate) struct Version {
     /// Staging labels. A version without labels is deprecated.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) stages: BTreeSet<String>,
-    /// Whether the version has no value yet. A rotation makes such a version for its function to
+    /// Whether the version has no value yet. A rotation creates such a version for its function to
     /// fill.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_empty: bool,
@@ -77,19 +77,19 @@ pub(crate) struct Rotation {
     pub(crate) rules: Option<RotationRulesType>,
     /// False after `CancelRotateSecret`.
     pub(crate) is_enabled: bool,
-    /// The end of the last rotation that succeeded.
+    /// When the last successful rotation completed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) last_ms: Option<u64>,
     /// The next rotation by schedule.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) next_ms: Option<u64>,
-    /// Time until which no other rotation begins. A rotation that has ended clears it.
+    /// Time until which no other rotation starts. A rotation that completes clears it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) busy_until_ms: Option<u64>,
-    /// Time after which a rotation that failed is tried again.
+    /// Time after which a rotation that failed is retried.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) retry_ms: Option<u64>,
-    /// Whether the rotation under way only tests the function.
+    /// Whether the rotation in progress only tests the function.
     #[serde(default)]
     pub(crate) is_test: bool,
 }
@@ -107,7 +107,7 @@ impl Stored for Value {
 }
 
 impl Value {
-    /// Returns the name of the document. No name of a secret has a colon, so no two secrets share a
+    /// Returns the name of the document. Secret names contain no colon, so no two secrets share a
     /// prefix.
     pub(crate) fn name(secret: &str, version_id: &str) -> String {
         format!("{secret}:{version_id}")
@@ -124,8 +124,8 @@ impl Stored for ResourcePolicy {
     const KIND: &'static str = "secretsmanager/policy";
 }
 
-/// Deletes a secret with all its documents, if the secret is as it was read. The number of versions
-/// is limited so that this fits into one transaction.
+/// Deletes a secret with all its documents, if the secret is unchanged since it was read. The
+/// number of versions is limited so that this fits into one transaction.
 pub(crate) fn purge(plan: &mut Plan, secret: &Found<Secret>) {
     plan.delete(secret);
     plan.remove::<ResourcePolicy>(&secret.name);
@@ -168,10 +168,10 @@ pub(crate) async fn find_active(cx: &Context, secret_id: &str) -> Result<Found<S
 }
 
 /// Changes a secret that is not marked for deletion. `decide` may add writes of other documents to
-/// the transaction. `decide` runs again if another writer was faster.
+/// the transaction. `decide` runs again after a write conflict.
 ///
 /// # Errors
-/// See [`find_active`]; or `decide` refuses.
+/// See [`find_active`]; or `decide` returns an error.
 pub(crate) async fn change<T: Send>(
     cx: &Context,
     secret_id: &str,

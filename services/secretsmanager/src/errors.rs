@@ -1,4 +1,4 @@
-//! The errors of Secrets Manager that several operations share, in AWS's words.
+//! The errors of Secrets Manager that several operations share, in AWS's wording.
 
 use crate::model::codes;
 use hearth_kit::Error;

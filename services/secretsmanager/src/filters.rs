@@ -1,5 +1,5 @@
 //! Filters of `ListSecrets` and `BatchGetSecretValue`. A secret must match each filter, by one of
-//! its values. A value that begins with an exclamation mark matches the secrets that the rest does
+//! its values. A value that starts with an exclamation mark matches the secrets that the rest does
 //! not match.
 
 use crate::model::Filter;
@@ -8,7 +8,7 @@ use hearth_kit::{Error, Found};
 use crate::documents::Secret;
 use crate::errors::invalid_parameter;
 
-/// Checks that each filter has a key and values. The model has checked which keys there are.
+/// Checks that each filter has a key and values. The model has checked that the keys are valid.
 ///
 /// # Errors
 /// A filter lacks one of them.
@@ -53,12 +53,12 @@ fn matches_one(key: &str, value: &str, secret: &Found<Secret>, region: &str) -> 
                 .collect();
             has_words(value, &texts)
         }
-        // No other service makes secrets, so `owning-service` matches none.
+        // No other service creates secrets, so `owning-service` matches none.
         _ => false,
     }
 }
 
-/// Whether each word of `value` begins a word of the texts. Upper and lower case are the same.
+/// Whether each word of `value` is a prefix of a word in the texts, ignoring case.
 fn has_words(value: &str, texts: &[&str]) -> bool {
     let words = |text: &str| -> Vec<String> {
         let words = text.split(|char: char| !char.is_alphanumeric());

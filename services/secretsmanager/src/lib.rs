@@ -4,7 +4,7 @@
 //! - `documents`: the stored types. `stages`, `schedule`, `filters` and `names` are rules without
 //!   IO.
 //! - `secrets`, `values`, `list`, `policies`, `passwords`, `rotation`: the handlers, by topic.
-//! - [`rotate_due`]: the work that is due by the clock.
+//! - [`rotate_due`]: the scheduled maintenance.
 
 mod access;
 mod cloudformation;

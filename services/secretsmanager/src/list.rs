@@ -9,20 +9,20 @@ use crate::documents::Secret;
 use crate::filters;
 use crate::secrets::entry;
 
-/// A question about many secrets.
+/// A query for a list of secrets.
 #[derive(Debug, Default)]
 pub(crate) struct Query {
     filters: Vec<Filter>,
     limit: usize,
     pub(crate) token: Option<String>,
     with_deleted: bool,
-    /// `created-date` without it.
+    /// Defaults to `created-date`.
     sort_by: Option<String>,
     is_ascending: bool,
 }
 
 impl Query {
-    /// Makes a query for the newest secrets first.
+    /// Creates a query for the newest secrets first.
     pub(crate) fn new(filters: Vec<Filter>, limit: Option<i32>, default: usize) -> Self {
         Self {
             filters,
@@ -63,7 +63,7 @@ pub(crate) async fn list_secrets(
     })
 }
 
-/// Returns a page of the secrets that a query asks for, and the token of the next page.
+/// Returns a page of the secrets that match a query, and the token of the next page.
 ///
 /// # Errors
 /// A filter or the token is invalid, or the documents cannot be read.

@@ -1,5 +1,5 @@
 //! Names and ARNs of secrets: `arn:aws:secretsmanager:REGION:ACCOUNT:secret:NAME-SUFFIX`. The
-//! suffix has six random characters, so that a secret that is made again has another ARN.
+//! suffix has six random characters, so that a recreated secret has a different ARN.
 
 use crate::model::codes;
 use hearth_kit::{Context, Error};
@@ -13,7 +13,7 @@ const SUFFIX_CHARS: usize = 6;
 /// and `?` of a policy match these characters.
 const ANY_SUFFIX: &str = "??????";
 
-/// Returns the beginning of the ARNs of all secrets of the caller's account.
+/// Returns the ARN prefix of all secrets of the caller's account.
 pub(crate) fn prefix(cx: &Context) -> String {
     cx.arn("secretsmanager", "secret:")
 }
@@ -22,7 +22,7 @@ pub(crate) fn arn(cx: &Context, name: &str, suffix: &str) -> String {
     format!("{}{name}-{suffix}", prefix(cx))
 }
 
-/// Makes a random suffix for a new secret.
+/// Generates a random suffix for a new secret.
 pub(crate) fn new_suffix(cx: &Context) -> String {
     const CHARS: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789";
     let mut below = random::below(cx);
@@ -46,7 +46,7 @@ pub(crate) fn check(name: &str) -> Result<(), Error> {
     Err(Error::new(codes::VALIDATION, text))
 }
 
-/// The secret that a request is about.
+/// The secret that a request refers to.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Sought<'a> {
     pub(crate) name: &'a str,
@@ -54,11 +54,11 @@ pub(crate) struct Sought<'a> {
     pub(crate) suffix: Option<&'a str>,
 }
 
-/// Reads a `SecretId`: a name, an ARN, or an ARN without its suffix. As on AWS, an ARN that ends
+/// Parses a `SecretId`: a name, an ARN, or an ARN without its suffix. As on AWS, an ARN that ends
 /// with a hyphen and six letters or digits is always a complete one.
 ///
 /// # Errors
-/// The name is invalid, or the ARN is of another account, region or service.
+/// The name is invalid, or the ARN belongs to another account, region or service.
 pub(crate) fn parse<'a>(prefix: &str, secret_id: &'a str) -> Result<Sought<'a>, Error> {
     if !secret_id.starts_with("arn:") {
         check(secret_id)?;
@@ -78,7 +78,7 @@ pub(crate) fn parse<'a>(prefix: &str, secret_id: &'a str) -> Result<Sought<'a>, 
     Ok(Sought { name, suffix })
 }
 
-/// Returns the ARN that policies are asked about for a secret that does not exist.
+/// Returns the ARN that policies are evaluated against for a secret that does not exist.
 pub(crate) fn missing_arn(cx: &Context, id: &str) -> String {
     match parse(&prefix(cx), id) {
         Ok(Sought { name, suffix: None }) => arn(cx, name, ANY_SUFFIX),

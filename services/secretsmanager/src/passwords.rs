@@ -21,7 +21,7 @@ pub(crate) async fn get_random_password(
     })
 }
 
-/// Makes a password. `below` draws a random number below its argument.
+/// Generates a password. `below` draws a random number below its argument.
 ///
 /// # Errors
 /// No character is left, or the password is too short for one character of each type.

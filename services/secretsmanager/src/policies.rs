@@ -29,10 +29,10 @@ fn is_public(policy: &Policy) -> bool {
     })
 }
 
-/// Reads a policy that a user wrote for the secret of an ARN.
+/// Parses a policy that a user wrote for the secret of an ARN.
 ///
 /// # Errors
-/// The text is no policy, or it is about other resources.
+/// The text is not a policy, or it applies to other resources.
 fn parse(text: &str, arn: &str) -> Result<Policy, Error> {
     Policy::parse(text, arn).map_err(|error| {
         Error::new(codes::MALFORMED_POLICY_DOCUMENT, error.message.clone()).with_source(error)

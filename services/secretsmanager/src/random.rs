@@ -2,8 +2,7 @@
 
 use hearth_kit::Context;
 
-/// Draws random numbers below a limit, which is small: the error of the remainder is less than one
-/// in 2^50.
+/// Draws random numbers below a limit, which is small: the modulo bias is less than one in 2^50.
 pub(crate) fn below(cx: &Context) -> impl FnMut(usize) -> usize + '_ {
     |limit| {
         let mut bytes = [0; 8];

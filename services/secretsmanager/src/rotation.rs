@@ -1,8 +1,8 @@
 //! Rotation of secrets by a function.
 //!
-//! A rotation makes an empty version with the label `AWSPENDING`, and invokes the function for each
-//! of AWS's four steps. The function puts the new value into the version, and moves `AWSCURRENT` to
-//! it in the last step.
+//! A rotation creates an empty version with the label `AWSPENDING`, and invokes the function for
+//! each of AWS's four steps. The function puts the new value into the version, and moves
+//! `AWSCURRENT` to it in the last step.
 
 use crate::model::codes;
 use crate::model::{
@@ -24,12 +24,12 @@ const STEPS: [&str; 4] = ["createSecret", "setSecret", "testSecret", "finishSecr
 const TEST: [&str; 1] = ["testSecret"];
 
 const HOUR_MS: u64 = 60 * 60 * 1_000;
-/// Time in which no second rotation of a secret begins. Each of the four steps takes at most 15
+/// Time in which no second rotation of a secret starts. Each of the four steps takes at most 15
 /// minutes.
 const BUSY_MS: u64 = HOUR_MS;
-/// Time after which a failed rotation is tried again.
+/// Time after which a failed rotation is retried.
 const RETRY_MS: u64 = HOUR_MS;
-/// Secrets that one call of [`rotate_due`] rotates or removes.
+/// The maximum number of secrets that one call of [`rotate_due`] rotates or removes.
 const DUE_MAX: usize = 100;
 
 /// A request for a rotation.
@@ -40,25 +40,26 @@ struct RotationRequest {
     /// The function, if the request names one.
     function: Option<String>,
     rules: Option<RotationRulesType>,
-    /// Whether the schedule asks for the rotation, and no user.
+    /// Whether the schedule triggered the rotation, rather than a user.
     is_scheduled: bool,
-    /// Whether the rotation is configured only.
+    /// Whether the rotation is only being configured.
     is_test: bool,
 }
 
-/// A rotation that was written down and now runs.
+/// A rotation that was recorded and is now running.
 #[derive(Debug, PartialEq)]
 struct Begun {
     version: String,
-    /// Whether the version was made for this rotation.
+    /// Whether the version was created for this rotation.
     is_new: bool,
-    /// Whether there is nothing to do: the rotation has ended, or another gateway runs it.
+    /// Whether there is nothing to do: the rotation has completed, or another gateway runs it.
     is_repeated: bool,
-    /// The configuration before.
+    /// The previous configuration.
     before: Option<Rotation>,
 }
 
-/// Whether a rotation is due: by its schedule, or because the last attempt failed or broke off.
+/// Whether a rotation is due: by its schedule, or because the last attempt failed or was
+/// interrupted.
 fn is_due(secret: &Secret, now_ms: u64) -> bool {
     let Some(rotation) = &secret.rotation else {
         return false;
@@ -72,10 +73,10 @@ fn is_due(secret: &Secret, now_ms: u64) -> bool {
     is_able && (is_unfinished || is_past(rotation.next_ms))
 }
 
-/// Writes into a secret that a rotation begins. Returns the ids of versions that are dropped, too.
+/// Records in a secret that a rotation is starting. Also returns the ids of dropped versions.
 ///
 /// # Errors
-/// There is no function, or an earlier rotation has not ended.
+/// There is no function, or an earlier rotation has not completed.
 fn begin(
     secret: &mut Secret,
     request: &RotationRequest,
@@ -93,7 +94,7 @@ fn begin(
     let pending = stages::pending(&secret.versions).map(str::to_owned);
     let is_same = pending.as_ref() == Some(&request.token);
     // A repeated request continues with its version. Its client may have given up on the first
-    // request, which then broke off. Functions expect to see a step twice.
+    // request, which was then interrupted. Functions expect to see a step twice.
     let is_repeated = match request.is_scheduled {
         // Another gateway may have been faster.
         true => !is_due(secret, now_ms),
@@ -136,12 +137,12 @@ fn begin(
         let dropped = stages::add_pending(&mut secret.versions, &request.token, now_ms);
         return Ok((begun, dropped));
     };
-    // The rest of an earlier rotation is used up first.
+    // The pending version of an earlier rotation is used first.
     begun.version = pending;
     Ok((begun, Vec::new()))
 }
 
-/// The end of a rotation.
+/// The outcome of a rotation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum End {
     /// All steps succeeded.
@@ -182,8 +183,8 @@ async fn run(cx: &Context, secret: &Found<Secret>, version: &str, steps: &[&str]
     End::Done
 }
 
-/// Writes into a secret that a rotation has ended. Returns whether the secret has the new value
-/// now.
+/// Records in a secret that a rotation has completed. Returns whether the secret now has the new
+/// value.
 fn end(
     secret: &mut Secret,
     begun: &Begun,
@@ -316,7 +317,7 @@ pub(crate) async fn cancel_rotate_secret(
 pub struct Upkeep {
     /// Secrets that have a new value.
     pub rotated: usize,
-    /// The number of secrets with a failed rotation. The rotation is tried again after an hour.
+    /// The number of secrets with a failed rotation. The rotation is retried after an hour.
     pub failed: usize,
     /// The number of deleted secrets that were removed with their documents after the end of their
     /// recovery window.
@@ -324,9 +325,9 @@ pub struct Upkeep {
 }
 
 /// Rotates the secrets of one account that are due for a rotation, one after the other. Removes the
-/// secrets with an ended recovery window. The caller must call this function every few minutes.
+/// secrets whose recovery window has ended. The caller must call this function every few minutes.
 /// Several gateways may call it at the same time: the secret's document says which rotation has
-/// begun.
+/// started.
 ///
 /// # Errors
 /// The secrets cannot be read.

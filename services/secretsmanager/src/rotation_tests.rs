@@ -1,4 +1,4 @@
-//! Rotations by a function of the test, which does what AWS's templates do.
+//! Tests of rotation by a test function that behaves like AWS's templates.
 
 use std::sync::{Arc, Mutex};
 
@@ -246,13 +246,13 @@ fn a_rotation_is_due_by_schedule_or_after_a_failure() {
         (Some(101), None, None, false, false),
         (Some(100), Some(101), None, false, false),
         (Some(101), Some(101), None, true, false),
-        // The gateway ended in the middle.
+        // The gateway exited midway.
         (Some(101), Some(100), None, true, true),
         (None, None, Some(100), true, true),
         (None, None, Some(101), true, false),
         // The user removed the label.
         (None, None, Some(100), false, false),
-        // The user made the version.
+        // The user created the version.
         (None, None, None, true, false),
     ] {
         let mut secret = Secret {

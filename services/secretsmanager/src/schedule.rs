@@ -43,7 +43,7 @@ fn parse(text: &str) -> Option<Schedule> {
         Schedule::Rate(every) => {
             !text.contains("minute") && (4 * HOUR_MS..=999 * DAY_MS).contains(every)
         }
-        // The minute is always 0, and the year always any.
+        // The minute is always 0, and the year is always a wildcard.
         Schedule::Cron(_) => text.starts_with("cron(0 ") && text.ends_with(" *)"),
         Schedule::At(_) => false,
     };

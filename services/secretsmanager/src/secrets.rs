@@ -1,4 +1,4 @@
-//! Secrets without their values: making, describing, changing, deleting and restoring them, and
+//! Secrets without their values: creating, describing, updating, deleting and restoring them, and
 //! their tags.
 
 use crate::model::codes;
@@ -82,8 +82,8 @@ pub(crate) async fn create_secret(
     Err(too_many_writers())
 }
 
-/// Answers a request for a secret that exists. The request succeeds if an earlier one with its
-/// token made the same value: the answer to that one may have been lost.
+/// Handles a request to create a secret that exists. The request succeeds if an earlier one with
+/// the same token created the same value, because that response may have been lost.
 async fn repeated(
     cx: &Context,
     old: Found<Secret>,
@@ -155,7 +155,7 @@ fn describe(cx: &Context, found: Found<Secret>) -> DescribeSecretResponse {
     }
 }
 
-/// Returns a secret in the form of `ListSecrets`.
+/// Returns a secret in the format of `ListSecrets`.
 pub(crate) fn entry(cx: &Context, secret: Found<Secret>) -> SecretListEntry {
     let described = describe(cx, secret);
     SecretListEntry {
@@ -194,7 +194,7 @@ pub(crate) async fn update_secret(
             secret.value.description = Some(description.clone()).filter(|text| !text.is_empty());
         }
         if let Some(key) = &input.kms_key_id {
-            // AWS encrypts the versions anew. Otherwise a caller could replace a key that denies it.
+            // AWS re-encrypts the versions. Otherwise a caller could replace a key that denies it.
             let current = stages::select(&secret.value.versions, None, None).ok();
             if let Some(version) = current.filter(|_| secret.value.kms_key_id.as_ref() != Some(key))
             {

@@ -13,10 +13,10 @@ pub(crate) const CURRENT: &str = "AWSCURRENT";
 pub(crate) const PENDING: &str = "AWSPENDING";
 const PREVIOUS: &str = "AWSPREVIOUS";
 
-/// Versions that a secret keeps. AWS keeps about 100. A secret, its policy and its values are
-/// deleted in one transaction, which has at most 100 writes.
+/// The maximum number of versions per secret. AWS keeps about 100. A secret, its policy and its
+/// values are deleted in one transaction, which has at most 100 writes.
 const VERSIONS_MAX: usize = hearth_core::store::TRANSACTION_MAX - 2;
-/// Labels on all versions of a secret, as on AWS.
+/// The maximum number of labels across all versions of a secret, as on AWS.
 const STAGES_MAX: usize = 20;
 
 /// Returns the id of the version that has a label.
@@ -40,7 +40,7 @@ fn put(versions: &mut Versions, stage: &str, id: &str) {
 }
 
 /// Moves a label to a version. The version that loses `AWSCURRENT` gets `AWSPREVIOUS`, and loses
-/// `AWSPENDING`. That version has been current, so no rotation under way fills it.
+/// `AWSPENDING`. That version has been current, so no rotation in progress fills it.
 fn attach(versions: &mut Versions, stage: &str, id: &str) {
     let before = holder(versions, stage).map(str::to_owned);
     put(versions, stage, id);
@@ -113,7 +113,7 @@ fn prune(versions: &mut Versions, new: &str) -> Vec<String> {
 /// Moves a label as `UpdateSecretVersionStage` does: off the version `from`, onto the version `to`.
 ///
 /// # Errors
-/// The label is on another version than `from`; a version does not exist; or `AWSCURRENT` would be
+/// The label is on a version other than `from`; a version does not exist; or `AWSCURRENT` would be
 /// on none.
 pub(crate) fn update(
     versions: &mut Versions,
@@ -175,7 +175,7 @@ fn check_from(stage: &str, holder: Option<&str>, from: &str) -> Result<(), Error
     }
 }
 
-/// Returns the version that `GetSecretValue` is about. Without an id and a label, this is the
+/// Returns the version that `GetSecretValue` selects. Without an id and a label, this is the
 /// current version.
 ///
 /// # Errors
@@ -215,7 +215,7 @@ pub(crate) fn by_version(
     (!all.is_empty()).then_some(all)
 }
 
-/// Labels as answers have them.
+/// Returns labels in the response format.
 pub(crate) fn list(stages: &BTreeSet<String>) -> Vec<String> {
     stages.iter().cloned().collect()
 }

@@ -1,4 +1,4 @@
-//! Labels after each operation, as AWS's recorded answers have them.
+//! Labels after each operation, as in AWS's recorded responses.
 
 use super::*;
 
@@ -61,7 +61,7 @@ fn a_rotation_moves_the_labels_as_on_aws() {
     );
     update(&mut versions, PENDING, Some("3"), None).unwrap();
     assert_eq!(shown(&versions), "2:AWSPREVIOUS,PUT1 3:AWSCURRENT,PUT2");
-    // Back to the value before.
+    // Back to the previous value.
     update(&mut versions, CURRENT, Some("3"), Some("2")).unwrap();
     assert_eq!(shown(&versions), "2:AWSCURRENT,PUT1 3:AWSPREVIOUS,PUT2");
 }

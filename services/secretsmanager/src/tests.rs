@@ -1,4 +1,4 @@
-//! The handlers on the platform in memory, called by JSON as clients call them.
+//! Tests of the handlers on the in-memory platform, called with JSON as clients call them.
 
 use std::sync::Arc;
 
@@ -30,7 +30,7 @@ impl Client {
         }
     }
 
-    /// Returns the answer, or the code and message of the error.
+    /// Returns the response, or the code and message of the error.
     pub(crate) fn try_call(&self, operation: &str, input: &Value) -> Result<Value, String> {
         let members = input.as_object().unwrap().clone().into();
         let answer = run(self.service.call(&self.cx, operation, members));
@@ -50,7 +50,7 @@ impl Client {
         self.try_call(operation, &input).unwrap_err()
     }
 
-    /// Makes a secret with one version and returns its ARN.
+    /// Creates a secret with one version and returns its ARN.
     pub(crate) fn create(&self, name: &str, value: &str) -> String {
         let input = json!({"Name": name, "SecretString": value, "ClientRequestToken": token(1)});
         let answer = self.call("CreateSecret", input);

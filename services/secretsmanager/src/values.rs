@@ -20,13 +20,13 @@ use crate::errors::{NO_TOKEN, invalid_parameter, invalid_request, no_such_value,
 use crate::list::{self, Query};
 use crate::{access, stages};
 
-/// Bytes of a value, as on AWS.
+/// The maximum size of a value in bytes, as on AWS.
 const VALUE_MAX: usize = 65_536;
 const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
 /// The key that a secret without `KmsKeyId` shows.
 const DEFAULT_KEY: &str = "DefaultEncryptionKey";
 
-/// A value that a request brings, and the id of its version.
+/// A value from a request, and the id of its version.
 pub(crate) struct NewValue {
     pub(crate) token: String,
     /// The text, or base64 of binary data.
@@ -101,7 +101,7 @@ impl NewValue {
     /// one.
     ///
     /// # Errors
-    /// The version has another value.
+    /// The version has a different value.
     pub(crate) async fn is_repeated(
         &self,
         cx: &Context,
@@ -209,8 +209,8 @@ async fn read(
     })
 }
 
-/// Notes the day of a read, so at most one write a day for each version. A read succeeds without
-/// it.
+/// Records the day of a read, so there is at most one write per day for each version. The read
+/// succeeds even if this fails.
 async fn touch(cx: &Context, secret: &mut Found<Secret>, id: &str) {
     let now_ms = cx.platform.unix_ms();
     let today = Some(now_ms - now_ms % DAY_MS);
@@ -252,7 +252,7 @@ pub(crate) async fn batch_get_secret_value(
     };
     for id in secrets {
         let found = match find_active(cx, &id).await {
-            // Filters name no secrets, so the permission for each is asked here.
+            // Filters name no secrets, so the permission for each is checked here.
             Ok(secret) => match access::check_read(cx, &id, &secret).await {
                 Ok(()) => read(cx, secret, None, None).await,
                 Err(error) => Err(error),

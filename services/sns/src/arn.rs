@@ -15,7 +15,7 @@ pub(crate) struct TopicArn {
     pub(crate) name: String,
 }
 
-/// Reads an ARN of SNS in a member of a request. Returns the owner and the resource.
+/// Parses an SNS ARN in a member of a request. Returns the owner and the resource.
 fn read<'a>(cx: &Context, member: &str, arn: &'a str) -> Result<(AccountId, &'a str), Error> {
     let parts = Arn::parse(arn).ok_or_else(|| {
         let count = (arn.matches(':').count() + 1).min(6);
@@ -50,10 +50,10 @@ pub(crate) fn named<'a>(
     }
 }
 
-/// Reads the ARN of a topic in a member of a request.
+/// Parses the ARN of a topic in a member of a request.
 ///
 /// # Errors
-/// The text is no ARN of a topic in this region.
+/// The text is not the ARN of a topic in this region.
 pub(crate) fn topic(cx: &Context, member: &str, arn: &str) -> Result<TopicArn, Error> {
     let (account, name) = read(cx, member, arn)?;
     Ok(TopicArn {
@@ -62,10 +62,10 @@ pub(crate) fn topic(cx: &Context, member: &str, arn: &str) -> Result<TopicArn, E
     })
 }
 
-/// Reads the ARN of a subscription. Returns the topic and the subscription's id.
+/// Parses the ARN of a subscription. Returns the topic and the subscription's id.
 ///
 /// # Errors
-/// The text is no ARN of a subscription in this region.
+/// The text is not the ARN of a subscription in this region.
 pub(crate) fn subscription(cx: &Context, arn: &str) -> Result<(TopicArn, String), Error> {
     let (account, resource) = read(cx, "SubscriptionArn", arn)?;
     let (name, id) = resource
@@ -76,8 +76,8 @@ pub(crate) fn subscription(cx: &Context, arn: &str) -> Result<(TopicArn, String)
 }
 
 impl TopicArn {
-    /// Returns the context of work for the topic's owner. The caller's permission is checked
-    /// before.
+    /// Returns the context for acting as the topic's owner. The caller's permission must already be
+    /// checked.
     pub(crate) fn home(&self, cx: &Context) -> Context {
         cx.in_account(&self.account)
     }

@@ -37,13 +37,13 @@ const OF_SUBSCRIPTIONS: [(&str, &str); 6] = [
 ];
 /// The role that sends messages to a delivery stream.
 pub(crate) const ROLE: &str = "SubscriptionRoleArn";
-/// The longest display name.
+/// The maximum length of a display name.
 const DISPLAY_NAME_MAX: usize = 100;
 
-/// Sets an attribute of a topic. An attribute with its default is not kept.
+/// Sets an attribute of a topic. An attribute with its default is not stored.
 ///
 /// # Errors
-/// AWS's text after `Invalid parameter: `.
+/// AWS's message after `Invalid parameter: `.
 pub(crate) fn set_on_topic(
     attributes: &mut Attributes,
     (name, value): (&str, &str),
@@ -85,10 +85,10 @@ pub(crate) fn set_on_topic(
     Ok(())
 }
 
-/// Sets an attribute of a subscription. An attribute with its default is not kept.
+/// Sets an attribute of a subscription. An attribute with its default is not stored.
 ///
 /// # Errors
-/// AWS's text after `Invalid parameter: `.
+/// AWS's message after `Invalid parameter: `.
 pub(crate) fn set_on_subscription(
     attributes: &mut Attributes,
     (name, value): (&str, &str),
@@ -184,7 +184,7 @@ pub(crate) fn shown_of_topic(attributes: &Attributes, (arn, owner): (&str, &str)
 }
 
 /// Returns the policy of a topic whose owner wrote none. The condition names the owner, so that the
-/// policy gives nothing to others.
+/// policy grants nothing to others.
 pub(crate) fn default_policy(arn: &str, owner: &str) -> Value {
     json!({
         "Version": "2008-10-17",
@@ -204,7 +204,7 @@ pub(crate) fn default_policy(arn: &str, owner: &str) -> Value {
     })
 }
 
-/// Returns the attributes of a subscription that its own record has.
+/// Returns the attributes of a subscription that are stored in its own record.
 pub(crate) fn shown_of_subscription(subscription: &Subscription) -> Attributes {
     let mut shown = subscription.attributes.clone();
     let mut add = |name: &str, value: String| {

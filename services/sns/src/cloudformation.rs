@@ -91,7 +91,7 @@ const TYPES: &[Type] = &[
     },
 ];
 
-/// Returns the properties that are attributes, with texts as values.
+/// Returns the properties that are attributes, with strings as values.
 fn attributes(job: &Job<'_>, names: &[&str]) -> Value {
     let given = names.iter().filter_map(|name| {
         let value = job.text(name)?;
@@ -167,8 +167,8 @@ async fn update_topic(job: &Job<'_>) -> Result<Physical, Failure> {
     Ok(updated)
 }
 
-/// Makes the subscriptions in a topic's own properties, and deletes those of before that are not
-/// among them. Returns the record of them.
+/// Creates the subscriptions in a topic's own properties, and deletes earlier ones that are no
+/// longer among them. Returns the record of them.
 async fn subscribe_all(job: &Job<'_>, topic: &str) -> Result<Map<String, Value>, Failure> {
     let mut made = Vec::new();
     let wanted = job.property("Subscription").and_then(Value::as_array);
@@ -229,7 +229,7 @@ async fn put_policy(job: &Job<'_>, property: &str) -> Result<Physical, Failure> 
     ))
 }
 
-/// Gives the topics of before their default policy, except for some.
+/// Resets the previously named topics to their default policy, except for the given ones.
 async fn take_back(job: &Job<'_>, except: &BTreeSet<String>) -> Result<(), Failure> {
     let before = job.handle_items("Topics");
     let before = before.iter().map(text);

@@ -1,5 +1,5 @@
-//! The way of a message to one subscriber. An attempt that fails for a passing reason is made again
-//! (`retries`). A message that cannot be delivered goes to the subscription's dead-letter queue.
+//! Delivers a message to one subscriber. An attempt that fails transiently is retried (`retries`).
+//! A message that cannot be delivered goes to the subscription's dead-letter queue.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,10 +24,10 @@ use crate::subscriptions::full_arn;
 use crate::topics::arn_of;
 use crate::{PRINCIPAL, endpoints, metrics, signer};
 
-/// The pause after a dead-letter queue did not answer.
+/// The delay after a dead-letter queue did not respond.
 const AFTER_DEAD_LETTERS: Duration = Duration::from_secs(20);
-/// The message attributes that a queue takes. "If you map more than ten message attributes, the
-/// message is discarded."
+/// The maximum number of message attributes that a queue accepts. "If you map more than ten message
+/// attributes, the message is discarded."
 const ATTRIBUTES_MAX: usize = 10;
 
 /// The details of a delivery.
@@ -42,7 +42,7 @@ struct Receiver {
     subscription: Option<Subscription>,
 }
 
-/// The event that a message about the subscription itself is for.
+/// The reason for a message about the subscription itself.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Occasion {
     Subscribed,
@@ -84,7 +84,7 @@ pub(crate) async fn ask(
     subscription: &Subscription,
     occasion: Occasion,
 ) -> Result<(), Error> {
-    // Mail would need a server of the operator's, which Hearth does not know.
+    // Email would need the operator's mail server, which Hearth does not know.
     if subscription.protocol.starts_with("email") {
         return Ok(());
     }
@@ -130,7 +130,7 @@ pub(crate) async fn ask(
     .await
 }
 
-/// Makes an attempt of a delivery.
+/// Attempts a delivery.
 pub(crate) fn attempt<'a>(cx: &'a Context, attempt: &'a Attempt) -> Delivering<'a> {
     Box::pin(async move {
         let receiver = attempt.details.read::<Receiver>();
@@ -187,7 +187,7 @@ async fn view(cx: &Context, name: &str) -> Result<Option<Arc<SubscriptionView>>,
     Ok(found.map(|found| Arc::new(SubscriptionView::of(found.value))))
 }
 
-/// One message on its way to one subscriber.
+/// One message being delivered to one subscriber.
 struct Sending<'a> {
     cx: &'a Context,
     notice: &'a Notice,
@@ -236,7 +236,7 @@ impl Sending<'_> {
         }
     }
 
-    /// Returns the policy for retries: the subscription's, then the topic's.
+    /// Returns the retry policy: the subscription's, then the topic's.
     fn retries(&self) -> Retries {
         if !endpoints::is_web(&self.subscription.protocol) {
             return Retries::OF_SERVICES;
@@ -251,7 +251,7 @@ impl Sending<'_> {
         own.or_else(of_topic).unwrap_or_default()
     }
 
-    /// Sends a message for the topic. The policy of the target decides.
+    /// Sends a message on behalf of the topic. The target's policy must allow it.
     async fn send_to(&self, arn: &str, message: TargetMessage<'_>) -> Result<(), Failure> {
         let source = &self.notice.topic_arn;
         Target::new(arn)
@@ -303,7 +303,7 @@ impl Sending<'_> {
         if is_raw {
             message.attributes = self.queue_attributes();
         }
-        // Queues get the trace only if it is recorded, or if it counts the runs of functions.
+        // Queues get the trace only if it is recorded, or if it counts function invocations.
         let trace_id = &notice.trace_id;
         if trace_id.contains("Sampled=1") || trace_id.contains("Lineage=") {
             message.trace_header = Some(trace_id);
@@ -326,7 +326,7 @@ impl Sending<'_> {
         all.collect()
     }
 
-    /// Sends the message to a web server.
+    /// Sends the message to an HTTP endpoint.
     async fn post(&self, url: &str) -> Result<(), Failure> {
         let notice = self.notice;
         let is_raw = self.subscription.is_raw() && notice.link.is_none();

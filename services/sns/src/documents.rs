@@ -10,15 +10,15 @@ use serde::{Deserialize, Serialize};
 use crate::endpoints;
 use crate::filters::Filter;
 
-/// Topics of an account. This limit and the next one are Hearth's own.
+/// The maximum number of topics per account. This limit and the next one are Hearth's own.
 pub(crate) const TOPICS_MAX: u32 = 10_000;
-/// Subscriptions of a topic.
+/// The maximum number of subscriptions per topic.
 pub(crate) const SUBSCRIPTIONS_MAX: u32 = 10_000;
 
 /// A topic. Its document has the topic's name and tags.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Topic {
-    /// A random id. A later topic with the same name has another one.
+    /// A random id. A later topic with the same name has a different one.
     pub(crate) id: String,
     /// The attributes that differ from their defaults.
     pub(crate) attributes: BTreeMap<String, String>,
@@ -44,7 +44,7 @@ impl Topic {
     }
 }
 
-/// A topic as publishing needs it.
+/// The view of a topic that publishing needs.
 #[derive(Debug)]
 pub(crate) struct TopicView {
     pub(crate) topic: Topic,
@@ -79,13 +79,13 @@ pub(crate) struct Subscription {
     pub(crate) principal: String,
     /// The attributes that differ from their defaults.
     pub(crate) attributes: BTreeMap<String, String>,
-    /// Whether the receiver wants the messages.
+    /// Whether the receiver has confirmed the subscription.
     pub(crate) is_confirmed: bool,
     /// Whether a signed request confirmed it.
     pub(crate) is_authenticated: bool,
     /// Whether only a signed request may delete it.
     pub(crate) is_guarded: bool,
-    /// The text by which the receiver confirms the subscription.
+    /// The token with which the receiver confirms the subscription.
     pub(crate) token: Option<String>,
 }
 
@@ -116,7 +116,7 @@ impl Subscription {
     }
 }
 
-/// A subscription as publishing needs it.
+/// The view of a subscription that publishing needs.
 #[derive(Debug)]
 pub(crate) struct SubscriptionView {
     pub(crate) subscription: Subscription,
@@ -142,7 +142,7 @@ impl Watched for Subscription {
     }
 }
 
-/// A deleted subscription of a web server, which can restore it for some time.
+/// A deleted HTTP subscription, which the endpoint can restore for some time.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Cancelled {
     pub(crate) subscription: Subscription,
@@ -157,7 +157,7 @@ impl Stored for Cancelled {
 /// The certificate of an account's messages. The secret part is the private key, in base64.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Certificate {
-    /// The id in the certificate's address.
+    /// The id in the certificate's URL.
     pub(crate) id: String,
     /// The certificate in PEM.
     pub(crate) pem: String,

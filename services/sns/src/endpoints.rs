@@ -8,7 +8,7 @@ use crate::invalid;
 use crate::model::codes;
 
 /// The protocols whose receivers Hearth cannot reach, with the reason. Their subscriptions exist,
-/// so that templates can be deployed. Their messages go to dead-letter queues alone.
+/// so that templates can be deployed. Their messages go only to dead-letter queues.
 const UNREACHABLE: [(&str, &str); 4] = [
     (
         "application",
@@ -19,13 +19,13 @@ const UNREACHABLE: [(&str, &str); 4] = [
     ("sms", "Hearth sends no text messages"),
 ];
 
-/// Returns the reason for which no message reaches receivers of a protocol.
+/// Returns the reason why messages cannot reach the receivers of a protocol.
 pub(crate) fn unreachable(protocol: &str) -> Option<&'static str> {
     let found = UNREACHABLE.iter().find(|(name, _)| *name == protocol);
     found.map(|(_, why)| *why)
 }
 
-/// Whether a protocol reaches web servers.
+/// Whether a protocol reaches HTTP endpoints.
 pub(crate) fn is_web(protocol: &str) -> bool {
     matches!(protocol, "http" | "https")
 }
@@ -101,7 +101,7 @@ pub(crate) fn check(
     Ok(is_trusted)
 }
 
-/// Whether a text is a phone number. Single marks may stand between its digits.
+/// Whether a string is a phone number. Single separators may appear between its digits.
 fn is_phone(text: &str) -> bool {
     let digits = text.strip_prefix('+').unwrap_or(text);
     let are_apart = digits

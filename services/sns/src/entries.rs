@@ -1,5 +1,5 @@
-//! The rules for published messages: their limits, attributes and forms.
-//! Source: `Publish` and `PublishBatch` of the API reference.
+//! The rules for published messages: their limits, attributes and formats. Source: `Publish` and
+//! `PublishBatch` of the API reference.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,13 +13,13 @@ use crate::invalid;
 use crate::model::{MessageAttributeValue, PublishBatchRequestEntry, PublishInput, codes};
 use crate::notice::Attribute;
 
-/// The largest message, and the largest sum of a batch.
+/// The maximum size of a message, and the maximum total size of a batch.
 const BYTES_MAX: usize = 256 * 1_024;
-/// Messages in a batch.
+/// The maximum number of messages per batch.
 const BATCH_MAX: usize = 10;
-/// The longest id of a message in a batch.
+/// The maximum length of a message id in a batch.
 const ID_MAX: usize = 80;
-/// The longest subject.
+/// The maximum length of a subject.
 const SUBJECT_MAX: usize = 100;
 
 /// A message as its publisher wrote it.
@@ -28,7 +28,7 @@ pub(crate) struct Entry {
     pub(crate) subject: Option<String>,
     /// The text for all protocols without a text of their own.
     pub(crate) text: String,
-    /// The texts of single protocols.
+    /// The protocol-specific texts.
     pub(crate) texts: BTreeMap<String, String>,
     pub(crate) attributes: BTreeMap<String, Attribute>,
     pub(crate) deduplication_id: Option<String>,
@@ -40,7 +40,7 @@ impl Entry {
     /// Reads a published message.
     ///
     /// # Errors
-    /// Those of AWS for impossible messages.
+    /// AWS's errors for invalid messages.
     pub(crate) fn read(input: PublishInput) -> Result<Self, Error> {
         let message = input.message;
         if message.is_empty() {
@@ -82,7 +82,7 @@ impl Entry {
         self.texts.get(protocol).unwrap_or(&self.text)
     }
 
-    /// Checks the message's members for order.
+    /// Checks the message's ordering members.
     ///
     /// # Errors
     /// The topic needs other members.
@@ -109,7 +109,7 @@ impl Entry {
 /// Reads the messages of a batch, each with its id.
 ///
 /// # Errors
-/// Those of AWS for impossible batches and messages.
+/// AWS's errors for invalid batches and messages.
 pub(crate) fn batch(entries: Vec<PublishBatchRequestEntry>) -> Result<Vec<(String, Entry)>, Error> {
     if entries.is_empty() {
         let text = "The batch request doesn't contain any entries.";

@@ -1,4 +1,4 @@
-//! Filter policies of subscriptions. The language is that of event patterns, with limits of SNS.
+//! Filter policies of subscriptions. The language is that of event patterns, with SNS's limits.
 //! Source: "Amazon SNS subscription filter policies" of the developer guide.
 
 use std::collections::BTreeMap;
@@ -14,26 +14,26 @@ use crate::notice::Attribute;
 const KEYS_MAX: usize = 5;
 /// "The total combination of values must not exceed 150."
 const COMBINATIONS_MAX: usize = 150;
-/// Greatest depth of a policy. The limit is Hearth's own.
+/// Maximum depth of a policy. The limit is Hearth's own.
 const DEPTH_MAX: usize = 64;
 
 /// A filter policy.
 #[derive(Clone, Debug)]
 pub(crate) struct Filter {
-    /// The pattern. `None`: a later release wrote the policy, and no message passes.
+    /// The pattern. `None`: a later release wrote the policy, and no message matches.
     pattern: Option<Pattern>,
     is_for_body: bool,
 }
 
-/// Reads JSON.
+/// Parses JSON.
 ///
 /// # Errors
-/// AWS's text for a text that is none.
+/// AWS's message for invalid JSON.
 pub(crate) fn json(text: &str) -> Result<Value, String> {
     hearth_core::json::from_str(text).map_err(|error| format!("failed to parse JSON. {error}"))
 }
 
-/// Whether the filter of these attributes looks at the body of messages.
+/// Whether the filter of these attributes applies to the message body.
 pub(crate) fn is_for_body(attributes: &Attributes) -> bool {
     attributes
         .get("FilterPolicyScope")
@@ -52,10 +52,10 @@ impl Filter {
         Some(Self::parse(text, is_for_body).unwrap_or(none))
     }
 
-    /// Reads a policy.
+    /// Parses a policy.
     ///
     /// # Errors
-    /// AWS's text after `Invalid parameter: `.
+    /// AWS's message after `Invalid parameter: `.
     pub(crate) fn parse(text: &str, is_for_body: bool) -> Result<Self, String> {
         let policy = json(text).map_err(|why| format!("FilterPolicy: {why}"))?;
         let invalid = |why: &str| Err(format!("FilterPolicy: {why}"));
@@ -82,7 +82,7 @@ impl Filter {
         })
     }
 
-    /// Whether a message passes. `attributes` is made by [`object`].
+    /// Whether a message matches. `attributes` is built by [`object`].
     ///
     /// # Errors
     /// The message is too large to compare.
@@ -117,7 +117,7 @@ fn combinations(fields: &Map<String, Value>, depth: usize, before: usize) -> Opt
                     sum.checked_add(combinations(choice, depth, count)?)
                 })
             }
-            // The pattern's own check refuses empty lists.
+            // The pattern's own check rejects empty lists.
             Value::Array(values) => count.checked_mul(values.len().max(1) * depth),
             _ => Some(count),
         })

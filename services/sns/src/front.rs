@@ -1,5 +1,5 @@
 //! The links in messages: the confirmation and the cancellation of a subscription, and the
-//! certificate that signatures are checked with. A link is a permission by itself.
+//! certificate that signatures are checked with. Knowing a link is sufficient authorization.
 
 use bytes::Bytes;
 use hearth_core::Arn;
@@ -14,7 +14,7 @@ use crate::documents::Certificate;
 use crate::model::codes;
 use crate::{MODEL, subscriptions};
 
-/// Returns the addresses that the service serves itself.
+/// Returns the endpoints that the service serves itself.
 pub(crate) fn front() -> Front {
     Front {
         name: "SubscriptionLink",
@@ -24,13 +24,13 @@ pub(crate) fn front() -> Front {
     }
 }
 
-/// Returns the id of the certificate at an address.
+/// Returns the id of the certificate at a URL path.
 fn certificate(path: &str) -> Option<&str> {
     path.strip_prefix("/SimpleNotificationService-")?
         .strip_suffix(".pem")
 }
 
-/// Returns the value of a parameter in an address.
+/// Returns the value of a URL query parameter.
 fn parameter(parts: &Parts, name: &str) -> Option<String> {
     let mut pairs = parts
         .uri

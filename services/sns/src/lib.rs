@@ -1,12 +1,12 @@
-//! Amazon SNS: topics, and subscriptions that bring a topic's messages to functions, queues and web
-//! servers.
+//! Amazon SNS: topics, and subscriptions that deliver a topic's messages to functions, queues and
+//! HTTP endpoints.
 //!
 //! This file is the table of operations. `documents` has the stored types.
 //!
 //! - `topics`, `policies` and `subscriptions` have the handlers of the control operations.
-//! - `publish` accepts messages, and `deliver` brings them to the subscribers.
-//! - `push` keeps the register of mobile apps and devices, `sms` the settings for text messages.
-//! - `notice` has the forms of a message, `signer` the signatures.
+//! - `publish` accepts messages, and `deliver` delivers them to the subscribers.
+//! - `push` keeps the registry of mobile apps and devices, `sms` the settings for text messages.
+//! - `notice` has the formats of a message, `signer` the signatures.
 //! - `attributes`, `endpoints`, `entries`, `filters` and `retries` are pure rules.
 //! - `front` serves the links in messages: confirmation, cancellation and certificate.
 
@@ -109,7 +109,7 @@ pub fn service() -> Service {
         .delivering(deliver::attempt)
 }
 
-/// Returns the refusal of a parameter, in AWS's form.
+/// Returns the error for an invalid parameter, in AWS's format.
 fn invalid(text: impl std::fmt::Display) -> Error {
     Error::new(
         codes::INVALID_PARAMETER,
@@ -125,7 +125,7 @@ fn no_subscription() -> Error {
     Error::new(codes::NOT_FOUND, "Subscription does not exist")
 }
 
-/// Returns the name in a token of a list.
+/// Returns the name in a pagination token.
 fn after(token: Option<&str>) -> Result<Option<String>, Error> {
     let read = |token: &str| hearth_kit::page::after(token).ok_or_else(|| invalid("NextToken"));
     token

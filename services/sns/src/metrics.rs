@@ -5,7 +5,7 @@ use hearth_core::Arn;
 use hearth_core::usage::items::{TOPIC_MESSAGES, chunks};
 use hearth_kit::{Context, Counted};
 
-/// Counts values of a topic of the context's account. Each has a name, a unit and a value.
+/// Records metrics for a topic of the context's account. Each has a name, a unit and a value.
 pub(crate) fn count(home: &Context, topic_arn: &str, values: &[(&str, &str, f64)]) {
     let name = Arn::parts(topic_arn).resource;
     let counted = Counted {
@@ -15,7 +15,7 @@ pub(crate) fn count(home: &Context, topic_arn: &str, values: &[(&str, &str, f64)
     home.count(home.account(), counted, values);
 }
 
-/// Counts a message of some bytes for the bill.
+/// Records the usage of a message of the given size for billing.
 pub(crate) fn used(home: &Context, topic_arn: &str, bytes: usize) {
     let name = Arn::parts(topic_arn).resource;
     let topic = format!("sns:{name}");

@@ -1,4 +1,4 @@
-//! A message as subscribers get it, and its forms for queues, web servers and functions.
+//! A message as subscribers receive it, and its formats for queues, HTTP endpoints and functions.
 //! Source: "Parsing message formats" of the developer guide.
 
 use std::collections::BTreeMap;
@@ -22,7 +22,7 @@ pub(crate) struct Notice {
     pub(crate) attributes: BTreeMap<String, Attribute>,
     /// The group of messages that keep their order.
     pub(crate) group_id: Option<String>,
-    /// The facts about a message of a FIFO topic.
+    /// The FIFO metadata of a message.
     pub(crate) fifo: Option<Fifo>,
     pub(crate) signed: Option<Signed>,
     /// The link of a message about the subscription itself.
@@ -49,7 +49,7 @@ impl Attribute {
     }
 }
 
-/// The facts about a message of a FIFO topic.
+/// The FIFO metadata of a message.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Fifo {
     pub(crate) deduplication_id: String,
@@ -73,7 +73,7 @@ pub(crate) struct Link {
     pub(crate) token: String,
 }
 
-/// Returns a time as messages have it: `2026-12-24T18:00:00.000Z`.
+/// Formats a time for messages: `2026-12-24T18:00:00.000Z`.
 pub(crate) fn time(unix_ms: u64) -> String {
     let nanos = i128::from(unix_ms) * 1_000_000;
     let at = OffsetDateTime::from_unix_timestamp_nanos(nanos).unwrap_or(OffsetDateTime::UNIX_EPOCH);
@@ -102,7 +102,7 @@ impl Notice {
         self.link.as_ref().map_or(NOTIFICATION, |link| &link.kind)
     }
 
-    /// Returns the address by which a receiver confirms the subscription.
+    /// Returns the URL at which a receiver confirms the subscription.
     fn subscribe_url(&self) -> Option<String> {
         let token = &self.link.as_ref()?.token;
         let (origin, topic) = (&self.origin, &self.topic_arn);
@@ -111,7 +111,7 @@ impl Notice {
         ))
     }
 
-    /// Returns the text that the signature is for.
+    /// Returns the string to sign.
     pub(crate) fn signed_text(&self) -> String {
         let link = self.link.as_ref();
         let members = [
@@ -143,7 +143,7 @@ impl Notice {
         format!("{origin}/?Action=Unsubscribe&SubscriptionArn={subscription_arn}")
     }
 
-    /// Returns the document for queues and web servers.
+    /// Returns the document for queues and HTTP endpoints.
     pub(crate) fn document(&self, subscription_arn: &str) -> String {
         let (link, signed) = (self.link.as_ref(), self.signed.as_ref());
         let unsubscribe = link

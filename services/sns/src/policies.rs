@@ -31,7 +31,7 @@ const ACTIONS: [&str; 11] = [
 /// Checks a policy that a user wrote for the topic of an ARN.
 ///
 /// # Errors
-/// The text is no policy, or it is about other resources.
+/// The text is not a policy, or it applies to other resources.
 pub(crate) fn check(text: &str, arn: &str) -> Result<(), Error> {
     let policy = Policy::parse(text, arn);
     policy.map(drop).map_err(|error| {
@@ -40,8 +40,8 @@ pub(crate) fn check(text: &str, arn: &str) -> Result<(), Error> {
     })
 }
 
-/// Checks that the caller may run an operation with these members. The policies of topics decide
-/// about services and about other accounts.
+/// Checks that the caller may run an operation with these members. Topic policies authorize
+/// services and other accounts.
 pub(crate) fn authorize<'a>(
     cx: &'a Context,
     operation: &'static Operation,
@@ -87,7 +87,7 @@ pub(crate) fn authorize<'a>(
             is_own: topic.account == *cx.account(),
             context: &[],
         };
-        // The account itself is not asked about its own resources. Others' topics must allow it.
+        // The root user needs no check for its own resources. Other accounts' topics must allow it.
         if cx.caller.is_root() && !cx.permissions.is_let(&question) {
             let text = format!(
                 "User: {} is not authorized to perform: {} on resource: {}",
@@ -162,7 +162,7 @@ async fn change(
             .and_then(|text| hearth_core::json::from_str(text).ok());
         let mut policy = own.unwrap_or_else(|| default_policy(&topic_arn, arn.account.as_str()));
         let statements = &mut policy["Statement"];
-        // One statement may stand without a list.
+        // A single statement need not be in a list.
         if !statements.is_array() {
             *statements = json!([statements.take()]);
         }

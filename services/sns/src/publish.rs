@@ -1,4 +1,5 @@
-//! Publishing. The answer means that every subscriber has the message or that the log owes it.
+//! Publishing. A successful response means that every subscriber has received the message or that
+//! its delivery is queued in the log.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,7 +23,7 @@ use crate::notice::{Fifo, Notice, time};
 use crate::topics::arn_of;
 use crate::{arn, deliver, endpoints, filters, invalid, metrics, no_topic, policies, push, signer};
 
-/// The subscribers that get a message at the same time.
+/// The number of subscribers that receive a message concurrently.
 const AT_A_TIME: usize = 32;
 
 /// The last sequence number of this node.
@@ -30,7 +31,7 @@ const AT_A_TIME: usize = 32;
 pub(crate) struct Sequence(AtomicU64);
 
 impl Sequence {
-    /// Returns a number that is greater than those before, also those of earlier milliseconds at
+    /// Returns a number greater than all earlier ones, including those from earlier milliseconds on
     /// other nodes.
     fn next(&self, unix_ms: u64) -> String {
         let least = unix_ms.saturating_mul(1_000);
@@ -109,7 +110,7 @@ impl Target {
         }
     }
 
-    /// Returns the subscribers that want a message, each with the text for its protocol.
+    /// Returns the subscribers whose filters match a message, each with the text for its protocol.
     fn wanted<'a>(&'a self, entry: &'a Entry) -> Vec<(&'a str, &'a Subscription, &'a str)> {
         let attributes = filters::object(&entry.attributes);
         let all = self.subscriptions.iter().map(|(name, view)| {
@@ -142,7 +143,7 @@ impl Target {
         deliver::payload(&notice)
     }
 
-    /// Brings a message to all subscribers that want it.
+    /// Delivers a message to all matching subscribers.
     async fn publish(&self, entry: &Entry) -> Result<PublishResponse, Error> {
         let notice = self.notice(entry);
         let wanted = self.wanted(entry);
@@ -184,8 +185,8 @@ impl Target {
         match &notice.fifo {
             None if endpoints::is_web(&subscription.protocol) => self.home.promise(delivery).await,
             None => self.home.deliver(delivery, deliver::attempt).await,
-            // The queue finds duplicates, and a later message must not overtake this one. So the
-            // publisher tries again after a failure that may pass.
+            // The queue deduplicates, and a later message must not overtake this one. So the
+            // publisher retries after a transient failure.
             Some(_) if subscription.endpoint.ends_with(".fifo") => {
                 let attempt = Attempt {
                     id: notice.id.clone(),
@@ -203,7 +204,7 @@ impl Target {
                     }
                 }
             }
-            // Other queues take duplicates, so the message log finds them.
+            // Other queues accept duplicates, so the message log deduplicates.
             Some(fifo) => {
                 let id = format!("{}\n{name}\n{}", notice.topic_arn, fifo.deduplication_id);
                 let id = hex::encode(Sha256::digest(id));
@@ -214,7 +215,7 @@ impl Target {
     }
 }
 
-/// Returns the topic of a message, or the refusal of a receiver that Hearth cannot reach.
+/// Returns the topic of a message, or the error for a receiver that Hearth cannot reach.
 fn receiver(cx: &Context, input: &PublishInput) -> Result<TopicArn, Error> {
     if let Some(number) = &input.phone_number {
         let is_number = number.strip_prefix('+').is_some_and(|digits| {

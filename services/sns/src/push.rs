@@ -1,5 +1,5 @@
-//! The register of mobile apps and devices. Hearth keeps it, so that applications that register
-//! their devices work, but has no way to the push services: messages for devices are refused.
+//! The registry of mobile apps and devices. Hearth stores it so that applications that register
+//! their devices work, but cannot reach the push services: messages for devices are rejected.
 
 use std::collections::BTreeMap;
 
@@ -37,14 +37,14 @@ const PLATFORMS: [&str; 11] = [
 const SECRETS: [&str; 2] = ["PlatformCredential", "PlatformPrincipal"];
 /// The attributes of devices.
 const OF_DEVICES: [&str; 3] = ["CustomUserData", "Enabled", "Token"];
-/// The longest `CustomUserData`.
+/// The maximum length of `CustomUserData`.
 const DATA_MAX: usize = 2_048;
-/// Apps of an account, and devices of an app. Both limits are Hearth's own.
+/// The maximum number of apps per account, and of devices per app. Both limits are Hearth's own.
 const APPS_MAX: u32 = 1_000;
 const DEVICES_MAX: u32 = 100_000;
-/// Items in a page of a list.
+/// The number of items per page.
 const PAGE: usize = 100;
-/// The devices that one transaction deletes.
+/// The number of devices that one transaction deletes.
 const DELETED: usize = 200;
 
 /// An app. Its document has the name `platform/name`. The secret part has the credentials.
@@ -57,7 +57,8 @@ impl Stored for App {
     const KIND: &'static str = "sns/app";
 }
 
-/// A device. Its document has the name of the app's, and an id that is made of the token.
+/// A device. Its document name consists of the app's document name and an id derived from the
+/// token.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Device {
     attributes: Attributes,
@@ -108,7 +109,7 @@ fn check_name(name: &str) -> Result<(), Error> {
     Err(invalid(format!("{name} Reason: {why}")))
 }
 
-/// Splits the attributes of an app into open and secret ones.
+/// Splits the attributes of an app into public and secret ones.
 fn split(attributes: Attributes) -> (Attributes, Attributes) {
     let is_secret = |(name, _): &(String, String)| SECRETS.contains(&&**name);
     attributes.into_iter().partition(|pair| !is_secret(pair))
@@ -144,7 +145,7 @@ pub(crate) async fn create_application(
     let secret = secret.map_err(|error| Error::internal_failure(error.to_string()))?;
     let document = format!("{platform}/{name}");
     for mut plan in cx.attempts() {
-        // A second request sets the attributes anew.
+        // A second request overwrites the attributes.
         match cx.get::<App>(&document).await? {
             Some(found) => plan.unchanged(&found),
             None => {
@@ -310,7 +311,7 @@ pub(crate) async fn create_endpoint(
     Err(too_many_writers())
 }
 
-/// Returns the refusal of a message for a device.
+/// Returns the error for a message to a device.
 ///
 /// # Errors
 /// The documents cannot be read.

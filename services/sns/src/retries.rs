@@ -1,5 +1,5 @@
-//! Delivery policies: the number of retries and the pauses between them.
-//! Source: "Amazon SNS message delivery retries" of the developer guide.
+//! Delivery policies: the number of retries and the delays between them. Source: "Amazon SNS
+//! message delivery retries" of the developer guide.
 
 use std::time::Duration;
 
@@ -8,21 +8,20 @@ use serde_json::Value;
 
 use crate::filters;
 
-/// The longest pause.
+/// The maximum delay.
 const PAUSE_MAX_S: u32 = 3_600;
 /// The maximum number of retries.
 const RETRIES_MAX: u32 = 100;
 
-/// A policy. The phases follow each other: without a pause, with the shortest pause, with pauses
-/// that grow, and with the longest pause.
+/// A retry policy. Its phases are, in order: no delay, minimum delay, backoff, and maximum delay.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(crate) struct Retries {
-    /// The shortest pause in seconds.
+    /// The minimum delay in seconds.
     min_delay_target: u32,
-    /// The longest pause in seconds.
+    /// The maximum delay in seconds.
     max_delay_target: u32,
-    /// The retries of all phases.
+    /// The total number of retries in all phases.
     num_retries: u32,
     num_max_delay_retries: u32,
     num_no_delay_retries: u32,
@@ -30,7 +29,7 @@ pub(crate) struct Retries {
     backoff_function: Backoff,
 }
 
-/// The way in which pauses grow.
+/// How delays grow.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 enum Backoff {
@@ -41,7 +40,7 @@ enum Backoff {
     Linear,
 }
 
-/// The policy for web servers without a policy of their own.
+/// The policy for HTTP endpoints without a policy of their own.
 impl Default for Retries {
     fn default() -> Self {
         Self {
@@ -107,8 +106,8 @@ impl Retries {
         Err(format!("DeliveryPolicy: {why}"))
     }
 
-    /// Returns the pause before the next retry. `failed` is the number of failed attempts. `None`:
-    /// there is no other retry.
+    /// Returns the delay before the next retry. `failed` is the number of failed attempts. `None`:
+    /// no retries are left.
     pub(crate) fn pause(&self, failed: u32) -> Option<Duration> {
         let retry = failed
             .checked_sub(1)
@@ -128,7 +127,7 @@ impl Retries {
         Some(Duration::from_secs_f64(seconds))
     }
 
-    /// Returns the pause at a part of the way from the shortest to the longest one.
+    /// Returns the delay at a fraction of the way from the minimum to the maximum.
     fn grown(&self, part: f64) -> f64 {
         let (least, most) = (
             f64::from(self.min_delay_target),

@@ -1,5 +1,5 @@
-//! Signatures of messages. An account has one key and a certificate, which the first message makes.
-//! The controllers keep the private key sealed.
+//! Signatures of messages. An account has one key and a certificate, which the first message
+//! creates. The controllers store the private key encrypted.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -20,7 +20,7 @@ use crate::PRINCIPAL;
 use crate::documents::Certificate;
 use crate::notice::{Notice, Signed};
 
-/// The name of the certificate's document. A later key has another one.
+/// The name of the certificate's document. A later key would have a different one.
 const CURRENT: &str = "1";
 
 /// The keys of the accounts whose messages this node has signed.
@@ -41,8 +41,8 @@ fn broken(error: impl std::fmt::Display) -> Error {
     ))
 }
 
-/// Makes a key and its certificate. The system's random numbers are used, as for the keys of nodes.
-/// This takes some tens of milliseconds, once for each account.
+/// Generates a key and its certificate. The system's random numbers are used, as for the keys of
+/// nodes. This takes some tens of milliseconds, once for each account.
 fn make() -> Result<(String, String), rcgen::Error> {
     let key = KeyPair::generate_rsa_for(&PKCS_RSA_SHA256, RsaKeySize::_2048)?;
     let mut params = CertificateParams::new(vec![PRINCIPAL.to_owned()])?;
@@ -91,7 +91,7 @@ pub(crate) async fn sign(home: &Context, notice: &Notice, version: &str) -> Resu
     let signer = signer(home).await?;
     let mut seed = [0; 32];
     home.platform.fill_random(&mut seed);
-    // The random numbers hide the key from observers of the time. The signature does not depend on
+    // The random numbers protect the key against timing attacks. The signature does not depend on
     // them.
     let mut random = StdRng::from_seed(seed);
     let text = notice.signed_text();

@@ -1,4 +1,4 @@
-//! The settings for text messages. Hearth keeps them, so that applications that set them can be
+//! The settings for text messages. Hearth stores them, so that applications that set them can be
 //! deployed, but sends no text messages.
 
 use std::collections::BTreeMap;

@@ -1,4 +1,5 @@
-//! Subscriptions: their life, confirmation and attributes. `endpoints` has the rules for receivers.
+//! Subscriptions: their lifecycle, confirmation and attributes. `endpoints` has the rules for
+//! receivers.
 
 use std::collections::BTreeMap;
 
@@ -20,12 +21,12 @@ use crate::model::{
 use crate::topics::{self, arn_of};
 use crate::{PRINCIPAL, after, invalid, no_subscription, no_topic};
 
-/// Subscriptions in a page of a list.
+/// The number of subscriptions per page.
 const PAGE: usize = 100;
 /// The time for which a cancelled subscription can be restored: "Confirmation tokens are valid for
 /// two days" (`Subscribe`).
 const RESTORABLE_MS: u64 = 48 * 3_600 * 1_000;
-/// The old cancelled subscriptions that one cancellation removes.
+/// The number of old cancelled subscriptions that one cancellation removes.
 const FORGOTTEN: usize = 100;
 
 /// Returns the id of a subscription. The same receiver of the same topic has the same id, so that
@@ -34,7 +35,7 @@ fn id_of(topic: &Topic, protocol: &str, endpoint: &str) -> String {
     id_of_text(&format!("{}\n{protocol}\n{endpoint}", topic.id))
 }
 
-/// Returns an id that is made of a text, in the form of a UUID.
+/// Derives a UUID-formatted id from a string.
 pub(crate) fn id_of_text(text: &str) -> String {
     let hex = hex::encode(&Sha256::digest(text)[..16]);
     let parts = [
@@ -47,7 +48,7 @@ pub(crate) fn id_of_text(text: &str) -> String {
     parts.join("-")
 }
 
-/// Returns a new token. It begins with the subscription's id.
+/// Returns a new token. It starts with the subscription's id.
 fn token(cx: &Context, id: &str) -> String {
     let mut random = [0; 64];
     cx.platform.fill_random(&mut random);
@@ -72,7 +73,7 @@ fn id_in(token: &str) -> Result<String, Error> {
 
 fn settings(asked: &Attributes, is_fifo: bool) -> Result<Attributes, Error> {
     let mut wanted = Attributes::new();
-    // The scope of a filter decides about the filter's form.
+    // The filter scope determines which filter format is valid.
     let (scope, others): (Vec<_>, Vec<_>) = asked
         .iter()
         .partition(|(name, _)| *name == "FilterPolicyScope");
@@ -83,7 +84,7 @@ fn settings(asked: &Attributes, is_fifo: bool) -> Result<Attributes, Error> {
     Ok(wanted)
 }
 
-/// Checks that the caller may give a role to this service for a topic.
+/// Checks that the caller may pass a role to this service for a topic.
 fn check_role(cx: &Context, role: &str, topic_arn: &str) -> Result<(), Error> {
     if cx.assume_role(role, PRINCIPAL, topic_arn).is_err() {
         let text = format!("{ROLE} Reason: No role with this ARN trusts {PRINCIPAL}");
@@ -250,7 +251,7 @@ pub(crate) async fn unsubscribe(cx: &Context, input: UnsubscribeInput) -> Result
     cancel(cx, input, true).await
 }
 
-/// Deletes a subscription. A web server gets a last message, by which it can restore the
+/// Deletes a subscription. An HTTP endpoint gets a final message with which it can restore the
 /// subscription.
 pub(crate) async fn cancel(
     cx: &Context,

@@ -1,5 +1,5 @@
-//! The operations on a platform in memory, with a queue service and a function service that note
-//! what they get.
+//! Tests of the operations on an in-memory platform, with fake queue and function services that
+//! record what they receive.
 
 use std::sync::{Arc, Mutex};
 
@@ -20,11 +20,11 @@ const NOW_MS: u64 = 1_700_000_000_000;
 const ACCOUNT: &str = "123456789012";
 const FUNCTION: &str = "arn:aws:lambda:us-east-1:123456789012:function:f";
 
-/// The inputs that a fake service got.
+/// The inputs that a fake service received.
 type Seen = Arc<Mutex<Vec<Value>>>;
 
-/// Makes a service with one operation, which notes its inputs. Texts with `gone` are for a resource
-/// that does not exist.
+/// Creates a fake service with one operation, which records its inputs. Texts with `gone` are for a
+/// resource that does not exist.
 fn fake(name: &str, operation: &'static str, seen: &Seen) -> Service {
     let any = json!({"shape": "Any"});
     let model = json!({
@@ -327,7 +327,7 @@ fn messages_of_fifo_topics_have_an_order_and_no_duplicates() {
         all.collect::<Vec<_>>()
     };
     assert_eq!(of("plain").len(), 1);
-    // The fifo queue itself finds the duplicate by this id.
+    // The FIFO queue itself deduplicates by this id.
     let fifo = of("q.fifo");
     assert_eq!(
         fifo[0]["MessageDeduplicationId"],

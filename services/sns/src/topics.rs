@@ -1,4 +1,4 @@
-//! Topics: their life and their attributes.
+//! Topics: their lifecycle and their attributes.
 
 use hearth_kit::{
     Context, Error, Found, New, TagError, TagRequest, TagRules, Tags, too_many_writers,
@@ -14,9 +14,9 @@ use crate::model::{
 };
 use crate::{after, invalid, no_topic, policies};
 
-/// Topics in a page of a list.
+/// The number of topics per page.
 const PAGE: usize = 100;
-/// The subscriptions that one transaction deletes.
+/// The number of subscriptions that one transaction deletes.
 const DELETED: usize = 200;
 
 /// Returns the ARN of a topic of the caller's account.
@@ -44,7 +44,7 @@ fn is_name(name: &str, is_fifo: bool) -> bool {
     !stem.is_empty() && name.len() <= 256 && stem.bytes().all(is_plain)
 }
 
-/// Creates a topic. A topic that exists is returned if it agrees with the request.
+/// Creates a topic. An existing topic is returned if it matches the request.
 pub(crate) async fn create_topic(
     cx: &Context,
     input: CreateTopicInput,
@@ -115,12 +115,12 @@ pub(crate) async fn create_topic(
     Err(too_many_writers())
 }
 
-/// Deletes a topic with its subscriptions. A topic that does not exist is no error.
+/// Deletes a topic with its subscriptions. A topic that does not exist is not an error.
 pub(crate) async fn delete_topic(cx: &Context, input: DeleteTopicInput) -> Result<(), Error> {
     let arn = arn::topic(cx, "TopicArn", &input.topic_arn)?;
     let cx = &arn.home(cx);
     let prefix = format!("{}/", arn.name);
-    // The subscriptions go first. So a topic that is made anew never has old ones.
+    // The subscriptions are deleted first, so a recreated topic never has old ones.
     loop {
         let mut plan = cx.attempts().next().ok_or_else(too_many_writers)?;
         let (found, _) = cx.scan::<Subscription>(&prefix, None, DELETED).await?;

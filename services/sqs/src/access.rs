@@ -1,5 +1,4 @@
-//! The check that a caller may use a queue. The policies of queues decide about services and about
-//! other accounts.
+//! Checks that a caller may use a queue. Queue policies authorize services and other accounts.
 
 use hearth_aws_protocol::model::Operation;
 use hearth_kit::{Checked, Context, Error, KeyUse, Members, Question};
@@ -67,7 +66,7 @@ pub(crate) fn authorize<'a>(
     })
 }
 
-/// Checks that the caller may carry out an action on a queue.
+/// Checks that the caller may perform an action on a queue.
 pub(crate) async fn ask(cx: &Context, action: &str, address: &Address) -> Result<(), Error> {
     let is_own = address.account == *cx.account();
     if is_own && cx.caller.is_root() {
@@ -82,7 +81,7 @@ pub(crate) async fn ask(cx: &Context, action: &str, address: &Address) -> Result
         is_own,
         context: &[],
     };
-    // The account itself is not asked about its own queues. Others' queues must allow it.
+    // The root user needs no check for its own queues. Other accounts' queues must allow it.
     if cx.caller.is_root() && !cx.permissions.is_let(&question) {
         let (caller, resource) = (cx.caller.arn(), question.resource);
         let text = format!(

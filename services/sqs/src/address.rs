@@ -7,9 +7,9 @@ use hearth_kit::{Context, Error};
 use crate::errors::{invalid, missing};
 use crate::model::codes;
 
-/// The longest name of a queue.
+/// The maximum length of a queue name.
 const NAME_MAX: usize = 80;
-/// The end of the names of FIFO queues.
+/// The suffix of FIFO queue names.
 const FIFO: &str = ".fifo";
 
 /// A queue, by its owner and its name.
@@ -20,8 +20,8 @@ pub(crate) struct Address {
 }
 
 impl Address {
-    /// Reads the URL of a queue: `http://HOST/ACCOUNT/NAME`. Each client has its own host. AWS also
-    /// takes the name alone, of a queue of the caller's account.
+    /// Parses a queue URL: `http://HOST/ACCOUNT/NAME`. The host differs between clients. AWS also
+    /// accepts the bare name of a queue in the caller's account.
     pub(crate) fn of_url(cx: &Context, url: &str) -> Result<Self, Error> {
         if url.is_empty() {
             return Err(missing("QueueUrl"));
@@ -42,7 +42,7 @@ impl Address {
         })
     }
 
-    /// Reads the ARN of a queue.
+    /// Parses the ARN of a queue.
     pub(crate) fn of_arn(arn: &str) -> Option<Self> {
         let arn = Arn::parse_for("sqs", arn).filter(|arn| is_name(arn.resource))?;
         Some(Self {

@@ -17,11 +17,11 @@ enum Values {
     Number(u64, u64),
     Bool,
     OneOf(&'static [&'static str]),
-    /// A text with rules of its own. The empty text removes the attribute.
+    /// A string with its own rules. The empty string removes the attribute.
     Text,
 }
 
-/// An attribute.
+/// The definition of an attribute.
 struct Attribute {
     name: &'static str,
     values: Values,
@@ -94,12 +94,12 @@ fn find(name: &str, is_fifo: bool) -> Option<&'static Attribute> {
     ATTRIBUTES.iter().find(known)
 }
 
-/// Whether some queues have an attribute.
+/// Whether an attribute exists for any kind of queue.
 pub(crate) fn is_known(name: &str) -> bool {
     find(name, true).is_some()
 }
 
-/// Returns the refusal of an attribute that queues do not have.
+/// Returns the error for an unknown attribute.
 pub(crate) fn unknown(name: &str) -> Error {
     Error::new(
         codes::INVALID_ATTRIBUTE_NAME,
@@ -107,7 +107,7 @@ pub(crate) fn unknown(name: &str) -> Error {
     )
 }
 
-/// Returns the attributes of a queue that a client sets none of.
+/// Returns the default attributes of a queue.
 pub(crate) fn defaults(is_fifo: bool) -> Attributes {
     let own = ATTRIBUTES
         .iter()
@@ -116,7 +116,7 @@ pub(crate) fn defaults(is_fifo: bool) -> Attributes {
         .collect()
 }
 
-/// Checks attributes that a client sets, and returns them in AWS's form.
+/// Checks attributes that a client sets, and returns them in AWS's format.
 pub(crate) fn check(given: &Attributes, is_fifo: bool) -> Result<Attributes, Error> {
     let checked = given.iter().map(|(name, value)| {
         let attribute = find(name, is_fifo).ok_or_else(|| match name.as_str() {
@@ -137,7 +137,7 @@ pub(crate) fn check(given: &Attributes, is_fifo: bool) -> Result<Attributes, Err
         let text = "Invalid value for the parameter FifoQueue. Reason: Modifying queue type is not supported.";
         return Err(Error::new(codes::INVALID_ATTRIBUTE_VALUE, text));
     }
-    // A queue is encrypted in one way at a time.
+    // A queue has only one kind of encryption at a time.
     if checked
         .get("KmsMasterKeyId")
         .is_some_and(|key| !key.is_empty())

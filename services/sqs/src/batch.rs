@@ -1,4 +1,4 @@
-//! The rules for requests about several messages.
+//! The rules for batch requests.
 
 use std::collections::BTreeSet;
 
@@ -7,12 +7,12 @@ use hearth_kit::Error;
 use crate::errors::{empty_batch, invalid_entry_id, repeated_entry_id, too_many_entries};
 use crate::model::BatchResultErrorEntry;
 
-/// The most entries of a request.
+/// The maximum number of entries per request.
 const ENTRIES_MAX: usize = 10;
-/// The longest id of an entry.
+/// The maximum length of an entry id.
 const ID_MAX: usize = 80;
 
-/// Checks the number of entries and their ids. `kind` is the name of the entries in AWS's texts.
+/// Checks the number of entries and their ids. `kind` is the name of the entries in AWS's messages.
 pub(crate) fn check<'a>(
     kind: &str,
     ids: impl ExactSizeIterator<Item = Option<&'a str>>,

@@ -1,5 +1,5 @@
 //! The deletion of queues. For a moment, other gateways still accept messages for a deleted queue.
-//! So a new queue with the same name begins after that moment.
+//! So a new queue with the same name is created only after that moment.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,12 +16,12 @@ use crate::documents::Queue;
 use crate::errors::no_queue;
 use crate::model::DeleteQueueRequest;
 
-/// The time in which all gateways hear of a deletion, milliseconds.
+/// The time within which all gateways learn of a deletion, in milliseconds.
 const MIRRORED_MS: u64 = 500;
-/// The beginning of the receivers of these deliveries. No queue has such a name.
+/// The prefix of the receiver names of these deliveries. No queue has such a name.
 const RECEIVER: &str = "deleted:";
 
-/// The note about a deleted queue. Its document has the queue's name.
+/// The tombstone of a deleted queue. Its document has the queue's name.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct Deleted {
     /// The time of the deletion, in milliseconds since 1970.
@@ -33,7 +33,7 @@ impl Stored for Deleted {
 }
 
 /// Deletes a queue with its messages. Those that other gateways accept a moment later are deleted
-/// too. If the gateway is lost before that, the messages go after the retention period.
+/// too. If the gateway is lost before that, the messages expire after the retention period.
 pub(crate) async fn delete_queue(cx: &Context, input: DeleteQueueRequest) -> Result<(), Error> {
     let address = Address::of_url(cx, &input.queue_url)?;
     let home = address.home(cx);
@@ -50,7 +50,7 @@ pub(crate) async fn delete_queue(cx: &Context, input: DeleteQueueRequest) -> Res
         })?;
         if home.commit(plan).await? {
             let target = found.value.target(&address);
-            // The queue is deleted, whether or not the log answers.
+            // The queue is deleted, whether or not the log responds.
             drop(home.platform.messages().purge(&target).await);
             let purge = Delivery {
                 service: "sqs",
@@ -66,7 +66,7 @@ pub(crate) async fn delete_queue(cx: &Context, input: DeleteQueueRequest) -> Res
     Err(too_many_writers())
 }
 
-/// Waits until no gateway knows an earlier queue with a name, and forgets that there was one.
+/// Waits until no gateway knows an earlier queue with a name, and removes its tombstone.
 pub(crate) async fn wait(cx: &Context, plan: &mut Plan, name: &str) -> Result<(), Error> {
     if let Some(found) = cx.get::<Deleted>(name).await? {
         let known_until = found.value.at_ms.saturating_add(MIRRORED_MS);
@@ -96,7 +96,7 @@ pub(crate) async fn attempt(cx: &Context, to: &str) -> Option<Outcome> {
     })
 }
 
-/// Forgets a deletion that all gateways know of.
+/// Removes the tombstone of a deletion that all gateways know of.
 async fn forget(cx: &Context, name: &str) -> Result<(), Error> {
     let latest = cx.platform.unix_ms().saturating_sub(MIRRORED_MS);
     let found: Option<Found<Deleted>> = cx.get(name).await?;

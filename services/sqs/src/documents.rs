@@ -16,8 +16,8 @@ use crate::redrive::{Allowed, Redrive};
 /// A queue. Its document has the queue's name, and its tags.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Queue {
-    /// Random text that no client sees. It tells the queue's messages from those of an earlier
-    /// queue with the same name, and is the key of receipt handles.
+    /// A random string that no client sees. It distinguishes the queue's messages from those of an
+    /// earlier queue with the same name, and is the key of receipt handles.
     pub(crate) id: String,
     /// The attributes that clients can set, with their defaults.
     pub(crate) attributes: Attributes,
@@ -25,23 +25,23 @@ pub(crate) struct Queue {
     pub(crate) created_ms: u64,
     /// The time of the last change of an attribute.
     pub(crate) modified_ms: u64,
-    /// The deduplication scope before the last change, and the time until which it holds.
+    /// The deduplication scope before the last change, and the time until which it applies.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) earlier_scope: Option<(String, u64)>,
-    /// The time of the last purge of a FIFO queue, which also forgets the ids for deduplication.
+    /// The time of the last purge of a FIFO queue, which also clears the deduplication ids.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) purged_ms: Option<u64>,
 }
 
-/// The time after which a changed scope of deduplication holds. "changes can take up to 60
-/// seconds". A client that sends again meanwhile makes no duplicate.
+/// The time after which a changed deduplication scope applies. "changes can take up to 60 seconds".
+/// A client that resends in the meantime does not create a duplicate.
 const CHANGE_MS: u64 = 60_000;
 
 impl Stored for Queue {
     const KIND: &'static str = "sqs/queue";
 }
 
-/// A queue as requests for messages need it.
+/// The view of a queue that message requests need.
 #[derive(Debug)]
 pub(crate) struct QueueView {
     pub(crate) queue: Queue,
@@ -83,7 +83,7 @@ impl Queue {
         self.attributes.get(name).is_some_and(|text| text == value)
     }
 
-    /// Returns the scope of deduplication at a time.
+    /// Returns the deduplication scope at a time.
     pub(crate) fn scope(&self, now_ms: u64) -> &str {
         let earlier = self.earlier_scope.as_ref();
         let earlier = earlier.filter(|(_, until_ms)| *until_ms > now_ms);
@@ -92,7 +92,7 @@ impl Queue {
         scope.map_or("", String::as_str)
     }
 
-    /// Sets the attributes as they are from now on.
+    /// Sets the attributes that apply from now on.
     pub(crate) fn change(&mut self, attributes: Attributes, now_ms: u64) {
         const SCOPE: &str = "DeduplicationScope";
         if attributes.get(SCOPE) != self.attributes.get(SCOPE) {
@@ -139,7 +139,7 @@ pub(crate) async fn of_url(cx: &Context, url: &str) -> Result<(Address, Arc<Queu
     Ok((address, view))
 }
 
-/// The state of a task that moves messages.
+/// The state of a message move task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Status {
     Running,
@@ -149,8 +149,8 @@ pub(crate) enum Status {
     Failed,
 }
 
-/// A task that moves the messages of a dead-letter queue. Its document has the name of the source,
-/// and after it a text by which newer tasks come first.
+/// A task that moves the messages of a dead-letter queue. Its document name is the source's name,
+/// followed by a string that sorts newer tasks first.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct MoveTask {
     pub(crate) id: String,
@@ -159,7 +159,7 @@ pub(crate) struct MoveTask {
     /// The queue that gets the messages. `None`: each message goes back to its own source.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) destination: Option<String>,
-    /// The most messages in a second.
+    /// The maximum number of messages per second.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) rate: Option<i32>,
     pub(crate) moved: i64,

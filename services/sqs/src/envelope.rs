@@ -1,8 +1,8 @@
-//! The content of a message as the log has it: the body, and after it the attributes in the form
-//! that their digest is made of.
+//! The content of a message as stored in the log: the body, followed by the attributes in the
+//! encoding that their digest is computed from.
 //!
-//! "Encode the individual parts (Name, Data type, Value) of each message attribute into a buffer"
-//! with their lengths before them: that form can be read back.
+//! "Encode the individual parts (Name, Data type, Value) of each message attribute into a buffer",
+//! each prefixed by its length: this encoding can be decoded again.
 
 use std::collections::BTreeMap;
 
@@ -17,11 +17,11 @@ use crate::model::MessageAttributeValue;
 /// The attributes of a message by name.
 pub(crate) type Attributes = BTreeMap<String, MessageAttributeValue>;
 
-/// The most attributes of a message.
+/// The maximum number of attributes per message.
 const COUNT_MAX: usize = 10;
-/// The longest name of an attribute.
+/// The maximum length of an attribute name.
 const NAME_MAX: usize = 256;
-/// The marks of values that are texts and bytes.
+/// The type markers for string and binary values.
 const TEXT: u8 = 1;
 const BYTES: u8 = 2;
 
@@ -46,12 +46,12 @@ pub(crate) struct Details {
     /// The ARN of the queue from which the message came to this dead-letter queue.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) source: Option<String>,
-    /// The number of times that the message went to another queue.
+    /// The number of times that the message was moved to another queue.
     #[serde(default)]
     pub(crate) moves: u32,
 }
 
-/// Whether a text has only characters that messages can have: those of XML.
+/// Whether a string contains only characters allowed in messages: those of XML.
 pub(crate) fn is_clean(text: &str) -> bool {
     let is_fit = |c: char| {
         matches!(c, '\t' | '\n' | '\r') || ((' '..'\u{fffe}').contains(&c) || c > '\u{ffff}')
@@ -59,7 +59,7 @@ pub(crate) fn is_clean(text: &str) -> bool {
     text.chars().all(is_fit)
 }
 
-/// Checks attributes, and writes them in the form that their digest is made of.
+/// Validates attributes, and writes them in the encoding that their digest is computed from.
 pub(crate) fn encode(attributes: &Attributes) -> Result<Vec<u8>, Error> {
     if attributes.len() > COUNT_MAX {
         let count = attributes.len();
@@ -98,7 +98,7 @@ fn check_name(name: &str) -> Result<(), Error> {
     )))
 }
 
-/// Returns the value of an attribute with the mark of its kind.
+/// Returns the value of an attribute with its type marker.
 fn content<'a>(
     name: &str,
     kind: &str,

@@ -36,12 +36,12 @@ const TOO_LONG: ErrorCode = code(
     "AWS.SimpleQueueService.BatchRequestTooLong",
 );
 
-/// Returns the refusal of a value.
+/// Returns the error for an invalid value.
 pub(crate) fn invalid(text: impl Into<String>) -> Error {
     Error::new(INVALID, text)
 }
 
-/// Returns the refusal of the value of a parameter, with the reason.
+/// Returns the error for an invalid parameter value, with the reason.
 pub(crate) fn unfit(value: impl std::fmt::Display, parameter: &str, reason: &str) -> Error {
     let text = format!("Value {value} for parameter {parameter} is invalid. Reason: {reason}");
     invalid(text)
@@ -52,7 +52,7 @@ pub(crate) fn missing(parameter: &str) -> Error {
     Error::new(MISSING, text)
 }
 
-/// Returns the answer about a resource of a task that does not exist.
+/// Returns the error for a move task resource that does not exist.
 pub(crate) fn not_found(text: impl Into<String>) -> Error {
     Error::new(NOT_FOUND, text)
 }
@@ -94,7 +94,7 @@ pub(crate) fn batch_too_long(limit: usize, bytes: usize) -> Error {
     Error::new(TOO_LONG, text)
 }
 
-/// Returns an error of the message log.
+/// Converts a message log error.
 pub(crate) fn of_log(error: hearth_core::Error) -> Error {
     use hearth_aws_protocol::codes;
     use hearth_core::error::ErrorCode as Core;

@@ -1,12 +1,12 @@
 //! Amazon SQS: standard and FIFO queues on the message log.
 //!
-//! This file is the table of operations. A queue is a document that every gateway mirrors, so that
-//! a message asks no controller for it. The messages are messages of the log with the queue as
+//! This file is the table of operations. A queue is a document that every gateway mirrors, so
+//! message operations need no controller. The messages are messages of the log with the queue as
 //! their target: a send appends, a receive leases, a visibility timeout is the end of a lease.
 //!
 //! - `address`, `attributes`, `redrive`, `envelope`, `batch`: rules without IO;
 //! - `queues`, `deletion`, `permissions`, `access`: queues, and who may use them;
-//! - `send`, `receive`, `receipts`: the way of messages;
+//! - `send`, `receive`, `receipts`: the message path;
 //! - `moves`: tasks that empty a dead-letter queue;
 //! - `metrics`: the values that CloudWatch shows.
 
@@ -76,7 +76,7 @@ pub fn service() -> Service {
         .validating(validate)
         .delivering(metrics::attempt)
         .working(metrics::work)
-        // Messages for a client that has left would be hidden from the other consumers.
+        // Messages for a client that has disconnected would be hidden from the other consumers.
         .abandoning(&["ReceiveMessage"])
         .watching::<documents::Queue>()
         .on(moves::cancel_message_move_task)
@@ -105,8 +105,8 @@ pub fn service() -> Service {
         })
 }
 
-/// Checks that a request has its required members. The handlers check the values, with texts of
-/// SQS.
+/// Checks that a request has its required members. The handlers check the values, with SQS's error
+/// messages.
 fn validate(operation: &'static Operation, members: &Members) -> Result<(), Error> {
     let shape = operation.input.into_iter();
     let mut required = shape

@@ -1,8 +1,8 @@
 //! The metrics of queues in CloudWatch. Source:
 //! <https://docs.aws.amazon.com/AWSSimpleQueueService/latest/SQSDeveloperGuide/sqs-available-cloudwatch-metrics.html>
 //!
-//! Requests count as they end. Once a minute, one gateway counts the messages that are in the
-//! queues: the message log has a delivery for each minute, and one gateway makes it.
+//! Requests are counted when they complete. Once a minute, one gateway counts the messages that are
+//! in the queues: the message log has a delivery for each minute, and one gateway runs it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,10 +23,10 @@ use crate::moves;
 const MINUTE_MS: u64 = 60_000;
 /// The receiver of the deliveries that count messages. No queue has such a name.
 const DEPTHS: &str = "*depths";
-/// The queues whose messages are counted at the same time.
+/// The number of queues whose messages are counted concurrently.
 const AT_ONCE: usize = 16;
 
-/// Counts values of a queue. Each has a name, a unit and a value.
+/// Records metrics for a queue. Each has a name, a unit and a value.
 pub(crate) fn count(
     cx: &Context,
     (account, queue): (&AccountId, &str),
@@ -69,7 +69,8 @@ pub(crate) fn depths(cx: &Context, address: &Address, [visible, hidden, delayed]
     count(cx, (&address.account, &address.name), &values);
 }
 
-/// Asks for the counts of a minute. All gateways do so, and the log makes one delivery of it.
+/// Schedules the counts for a minute. All gateways do so, and the log deduplicates them into one
+/// delivery.
 async fn ask(cx: &Context) -> Result<(), Error> {
     let mirror = cx.platform.mirror();
     let mut accounts = mirror.accounts().into_iter();
@@ -88,7 +89,7 @@ async fn ask(cx: &Context) -> Result<(), Error> {
     owner.promise_once(id, Duration::ZERO, delivery).await
 }
 
-/// Asks for the counts of each minute.
+/// Schedules the counts for each minute.
 pub(crate) fn work(cx: Context) -> Working {
     Box::pin(async move {
         loop {
@@ -122,8 +123,7 @@ async fn measure(cx: &Context) {
     counting.await;
 }
 
-/// Makes an attempt of a delivery: the counts of a minute, or a task that moves or deletes
-/// messages.
+/// Attempts a delivery: the counts of a minute, or a task that moves or deletes messages.
 pub(crate) fn attempt<'a>(cx: &'a Context, attempt: &'a Attempt) -> Delivering<'a> {
     if attempt.to != DEPTHS {
         return moves::attempt(cx, attempt);

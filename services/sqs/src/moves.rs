@@ -1,7 +1,7 @@
 //! Tasks that move the messages of a dead-letter queue to other queues.
 //!
-//! A task is a delivery that the queue owes (`hearth_kit::deliveries`): whichever gateway makes an
-//! attempt goes on where the last one ended. Its document has the state that clients see.
+//! A task is a pending delivery of the queue (`hearth_kit::deliveries`): whichever gateway runs an
+//! attempt resumes where the last one stopped. Its document has the state that clients see.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -29,18 +29,18 @@ use crate::model::{
 use crate::queues::is_source;
 use crate::receive::{details, forward, release};
 
-/// The tasks of a queue that are kept. "up to 10 tasks under a specific source queue".
+/// The number of tasks retained per queue. "up to 10 tasks under a specific source queue".
 const KEPT: usize = 10;
-/// The highest rate, messages a second.
+/// The maximum rate, in messages per second.
 const RATE_MAX: i32 = 500;
-/// Messages that are moved at a time.
+/// The number of messages moved at a time.
 const BATCH: u32 = 50;
 /// The time for which a message is hidden while it is moved.
 const LEASE: Duration = Duration::from_millis(LEASE_MS);
 const LEASE_MS: u64 = 60_000;
-/// The longest time between the promise of a task and its document.
+/// The maximum time between queuing a task's delivery and storing its document.
 const STORED_AFTER: Duration = Duration::from_mins(1);
-/// The longest work of one attempt, milliseconds.
+/// The maximum duration of one attempt, in milliseconds.
 const ATTEMPT_MS: u64 = 20_000;
 
 fn no_resource(parameter: &str) -> Error {
@@ -157,7 +157,7 @@ pub(crate) async fn start_message_move_task(
             tags: &BTreeMap::new(),
             secret: None,
         })?;
-        // Without the delivery, a task would be active for ever if this gateway were lost now.
+        // Without the delivery, a task would be active forever if this gateway were lost now.
         if !std::mem::replace(&mut is_promised, true) {
             cx.promise(delivery(&name)?).await?;
         }
@@ -179,7 +179,7 @@ fn delivery(name: &str) -> Result<Delivery, Error> {
     })
 }
 
-/// Returns the handle of a task in AWS's form.
+/// Returns the handle of a task in AWS's format.
 fn handle(task: &MoveTask) -> String {
     STANDARD.encode(json!({"taskId": task.id, "sourceArn": task.source}).to_string())
 }
@@ -259,7 +259,7 @@ pub(crate) async fn cancel_message_move_task(
     })
 }
 
-/// Makes an attempt of a task, or of the deletion of a queue's messages.
+/// Attempts a task, or the deletion of a queue's messages.
 pub(crate) fn attempt<'a>(cx: &'a Context, attempt: &'a Attempt) -> Delivering<'a> {
     Box::pin(async move {
         if let Some(outcome) = deletion::attempt(cx, &attempt.to).await {
@@ -269,7 +269,7 @@ pub(crate) fn attempt<'a>(cx: &'a Context, attempt: &'a Attempt) -> Delivering<'
             Ok(found) => found.is_some(),
             Err(_) => true,
         };
-        // The delivery is promised before the task is stored.
+        // The delivery is queued before the task is stored.
         if !is_known && attempt.age > STORED_AFTER {
             return Outcome::Done;
         }
@@ -281,7 +281,7 @@ pub(crate) fn attempt<'a>(cx: &'a Context, attempt: &'a Attempt) -> Delivering<'
     })
 }
 
-/// Moves some messages. Returns whether the task has ended.
+/// Moves some messages. Returns whether the task has finished.
 async fn go_on(cx: &Context, name: &str) -> Result<bool, Error> {
     let end = cx.platform.unix_ms() + ATTEMPT_MS;
     while cx.platform.unix_ms() < end {
@@ -308,7 +308,7 @@ async fn go_on(cx: &Context, name: &str) -> Result<bool, Error> {
         };
         let leased = cx.platform.messages().lease(wanted).await.map_err(of_log)?;
         if leased.is_empty() {
-            // An attempt that was lost may have messages until its lease ends.
+            // An attempt that was lost may hold messages until its lease expires.
             let is_recent = cx.platform.unix_ms() < task.changed_ms + 2 * LEASE_MS;
             let target = view.queue.target(&source);
             let counts = cx.platform.messages().count(&target).await;
@@ -339,10 +339,10 @@ async fn go_on(cx: &Context, name: &str) -> Result<bool, Error> {
     Ok(false)
 }
 
-/// The reason of a task that lacks a queue.
+/// The failure reason of a task whose queue does not exist.
 const NO_QUEUE: &str = "AWS.SimpleQueueService.NonExistentQueue";
 
-/// Notes the progress of a task. Returns whether it has ended.
+/// Records the progress of a task. Returns whether it has finished.
 async fn note(
     cx: &Context,
     name: &str,
@@ -353,7 +353,7 @@ async fn note(
         task.moved += moved;
         task.changed_ms = cx.platform.unix_ms();
         task.failure = failure.map(str::to_owned);
-        // A task that is cancelled meanwhile stays so.
+        // A task that was cancelled in the meantime stays cancelled.
         if status != Status::Running {
             task.status = status;
         }
@@ -377,14 +377,14 @@ async fn move_one(cx: &Context, leased: &Leased, task: &MoveTask) -> Result<bool
     let Some(view) = documents::view(cx, &target).await? else {
         return Ok(false);
     };
-    // A repeated move by the same task must make the same message.
+    // A repeated move by the same task must produce the same message.
     details.id = successor(&format!("{} {}", task.id, details.id));
     details.sent_ms = leased.message.accepted.0.max(task.started_ms);
     forward(cx, leased, (details, 0), (&target, &view)).await?;
     Ok(true)
 }
 
-/// Returns the UUID that belongs to a text.
+/// Derives a UUID from a string.
 fn successor(text: &str) -> String {
     let digest = Sha256::digest(text.as_bytes());
     let hex: String = digest[..16]

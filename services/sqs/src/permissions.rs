@@ -34,7 +34,7 @@ async fn change_policy(
         let new = || json!({"Version": "2012-10-17", "Id": id, "Statement": []});
         let mut policy: Value = own.unwrap_or_else(new);
         let statements = &mut policy["Statement"];
-        // One statement may stand without a list.
+        // A single statement need not be in a list.
         if !statements.is_array() {
             *statements = json!([statements.take()]);
         }

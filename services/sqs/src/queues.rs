@@ -18,10 +18,10 @@ use crate::model::{
 use crate::redrive::Redrive;
 use crate::{deletion, metrics};
 
-/// The most queues of a page.
+/// The maximum number of queues per page.
 const PAGE_MAX: usize = 1_000;
 
-/// Makes a queue. If there is one with the same name and attributes, that queue is returned.
+/// Creates a queue. If there is one with the same name and attributes, that queue is returned.
 pub(crate) async fn create_queue(
     cx: &Context,
     input: CreateQueueRequest,
@@ -77,7 +77,7 @@ pub(crate) async fn create_queue(
     Err(too_many_writers())
 }
 
-/// Checks that the dead-letter queue of a redrive policy exists and takes the queue's messages.
+/// Checks that the dead-letter queue of a redrive policy exists and accepts the queue's messages.
 async fn check_redrive(
     cx: &Context,
     address: &Address,

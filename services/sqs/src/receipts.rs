@@ -1,4 +1,5 @@
-//! Receipt handles, and what consumers do with them: delete a message, or hide it for another time.
+//! Receipt handles, and what consumers do with them: delete a message, or change its visibility
+//! timeout.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -18,7 +19,7 @@ use crate::model::{
 };
 use crate::{batch, metrics};
 
-/// The longest time for which a message is hidden, seconds.
+/// The maximum visibility timeout, in seconds.
 pub(crate) const HIDDEN_MAX: i32 = 43_200;
 /// The length of the three numbers of a handle.
 const NUMBERS_BYTES: usize = 20;
@@ -59,7 +60,7 @@ impl Receipt {
     }
 }
 
-/// Returns the mark of the queue with this id, which no client knows.
+/// Returns the digest keyed by the queue's id, which no client knows.
 fn digest(numbers: &[u8], queue_id: &str) -> [u8; DIGEST_BYTES] {
     let digest = Sha256::new()
         .chain_update(queue_id)
@@ -70,7 +71,7 @@ fn digest(numbers: &[u8], queue_id: &str) -> [u8; DIGEST_BYTES] {
     short
 }
 
-/// Returns the handle of a message that a consumer has.
+/// Returns the handle of a message that a consumer has received.
 pub(crate) fn handle(leased: &Leased, queue_id: &str) -> String {
     let receipt = Receipt {
         group: leased.group,
@@ -80,7 +81,7 @@ pub(crate) fn handle(leased: &Leased, queue_id: &str) -> String {
     URL_SAFE_NO_PAD.encode([numbers.as_slice(), &digest(&numbers, queue_id)].concat())
 }
 
-/// Takes a step of one message. Returns whether it was taken.
+/// Applies a step to one message. Returns whether it was applied.
 async fn take(cx: &Context, view: &QueueView, handle: &str, step: Step) -> Result<bool, Error> {
     if handle.is_empty() {
         return Err(missing("ReceiptHandle"));

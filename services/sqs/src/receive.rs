@@ -1,4 +1,4 @@
-//! Messages on their way to consumers, and the way of messages to dead-letter queues.
+//! Receiving messages, and moving them to dead-letter queues.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,18 +17,19 @@ use crate::model::{Message, ReceiveMessageRequest, ReceiveMessageResult, codes};
 use crate::send::{encoded, sequence};
 use crate::{metrics, receipts};
 
-/// The most messages of an answer.
+/// The maximum number of messages per response.
 const COUNT_MAX: i32 = 10;
-/// The number of dead letters after which a request whose wait is over ends without a message.
+/// The number of dead-lettered messages after which a request whose wait is over returns without a
+/// message.
 const MOVED_MAX: usize = 10;
-/// The longest wait for messages, seconds.
+/// The maximum wait for messages, in seconds.
 const WAIT_MAX: i32 = 20;
-/// The time in which a request without a wait finds a new leader of the log, milliseconds.
+/// How long a request without a wait looks for a new log leader, in milliseconds.
 const ELECTION_MS: u64 = 5_000;
-/// The pause after a failed request to the log.
+/// The delay after a failed request to the log.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// Returns a number of a request within its limits.
+/// Returns a numeric request parameter, checking its range.
 fn within(value: Option<i32>, name: &str, (min, max): (i32, i32)) -> Result<Option<u64>, Error> {
     let refuse = |value| {
         let reason = match name {
@@ -136,7 +137,7 @@ impl<'a> Wishes<'a> {
         }
     }
 
-    /// Whether an attribute is wanted. `foo.*` stands for all attributes with names that begin so.
+    /// Whether an attribute is requested. `foo.*` stands for all attributes with that prefix.
     fn has_attribute(&self, name: &str) -> bool {
         self.attributes
             .iter()
@@ -146,8 +147,8 @@ impl<'a> Wishes<'a> {
             })
     }
 
-    /// Returns the messages that stay in the queue. A message that fails is visible again, and fails
-    /// the request only if there is no other one.
+    /// Returns the messages that stay in the queue. A message that fails becomes visible again, and
+    /// fails the request only if there is no other one.
     async fn messages(
         &self,
         cx: &Context,
@@ -260,7 +261,7 @@ async fn expel(
     Ok(true)
 }
 
-/// Makes a message visible again. If the log does not answer, the end of the lease does so.
+/// Makes a message visible again. If the log does not respond, this happens when the lease expires.
 pub(crate) async fn release(cx: &Context, leased: &Leased) {
     let until = UnixMs(cx.platform.unix_ms());
     let change = [Change {
@@ -270,8 +271,8 @@ pub(crate) async fn release(cx: &Context, leased: &Leased) {
     drop(cx.platform.messages().change(leased.group, &change).await);
 }
 
-/// Moves a message to another queue. That queue has it first, so it may arrive twice, but is never
-/// lost. The id makes a repeated move the same message. The age shortens the retention.
+/// Moves a message to another queue. That queue receives it first, so it may arrive twice, but is
+/// never lost. The id makes a repeated move the same message. The age shortens the retention.
 pub(crate) async fn forward(
     cx: &Context,
     leased: &Leased,

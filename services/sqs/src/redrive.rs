@@ -6,9 +6,9 @@ use serde_json::Value;
 
 use crate::address::Address;
 
-/// The most receives that a redrive policy can have.
+/// The maximum receive count of a redrive policy.
 const RECEIVES_MAX: u64 = 1_000;
-/// The most queues that a redrive allow policy can name.
+/// The maximum number of queues that a redrive allow policy can name.
 const SOURCES_MAX: usize = 10;
 
 /// The redrive policy of a queue.
@@ -22,7 +22,7 @@ pub(crate) struct Redrive {
 }
 
 impl Redrive {
-    /// Reads a policy. The error is the reason in AWS's answer.
+    /// Parses a policy. The error is the reason in AWS's response.
     pub(crate) fn read(text: &str) -> Result<Self, String> {
         let policy: Value = hearth_core::json::from_str(text).unwrap_or_default();
         let policy = policy.as_object();
@@ -51,7 +51,7 @@ impl Redrive {
         })
     }
 
-    /// Returns the policy in AWS's form.
+    /// Returns the policy in AWS's format.
     pub(crate) fn text(&self) -> String {
         serde_json::to_string(self).unwrap_or_default()
     }
@@ -72,7 +72,7 @@ pub(crate) enum Allowed {
 }
 
 impl Allowed {
-    /// Reads a policy. The error is the reason in the answer.
+    /// Parses a policy. The error is the reason in the response.
     pub(crate) fn read(text: &str) -> Result<Self, String> {
         let allowed = hearth_core::json::from_str(text);
         let allowed =

@@ -1,4 +1,4 @@
-//! Messages on their way into a queue.
+//! Sending messages to a queue.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -24,13 +24,14 @@ use crate::model::{
 };
 use crate::{batch, metrics};
 
-/// The longest delay of a message, seconds.
+/// The maximum message delay, in seconds.
 const DELAY_MAX: i32 = 900;
-/// The largest request with several messages, bytes.
+/// The maximum size of a batch request, in bytes.
 const BATCH_MAX_BYTES: usize = 1_048_576;
-/// The longest id of a group, and the longest id for deduplication.
+/// The maximum length of a group id or deduplication id.
 const ID_MAX: usize = 128;
-/// The first sequence number. All of them have 20 digits, so that texts have their order.
+/// The first sequence number. All of them have 20 digits, so that they also sort correctly as
+/// strings.
 const SEQUENCE_BEGIN: u64 = 18_123_456_789_123_456_789;
 
 /// A message that is ready for the log.
@@ -89,7 +90,7 @@ pub(crate) async fn send_message_batch(
     if bytes > BATCH_MAX_BYTES {
         return Err(batch_too_long(BATCH_MAX_BYTES, bytes));
     }
-    // The log has messages in the order in which they are sent. So those of a group wait for one
+    // The log stores messages in the order in which they are sent. So those of a group wait for one
     // another. In a standard queue, no message waits.
     let mut groups: BTreeMap<String, Vec<_>> = BTreeMap::new();
     for (place, entry) in entries.into_iter().enumerate() {
@@ -127,7 +128,7 @@ fn size(entry: &SendMessageBatchRequestEntry) -> usize {
     text(&entry.message_body) + attributes.sum::<usize>()
 }
 
-/// Checks the ids for order and deduplication.
+/// Checks the group id and the deduplication id.
 fn check_ids(
     address: &Address,
     view: &QueueView,
@@ -168,13 +169,13 @@ fn check_ids(
     }
 }
 
-/// Returns the request's trace if it is recorded, or if it counts the runs of functions.
+/// Returns the request's trace if it is recorded, or if it counts function invocations.
 fn own_trace(cx: &Context) -> Option<String> {
     let is_kept = |trace: &String| trace.contains("Sampled=1") || trace.contains("Lineage=");
     Some(cx.asked.trace_id.clone()).filter(is_kept)
 }
 
-/// Checks a message and makes a message of the log.
+/// Validates a message and converts it to a log message.
 fn prepare(
     cx: &Context,
     address: &Address,
@@ -250,7 +251,7 @@ fn prepare(
     })
 }
 
-/// Returns the body of a message if it has one that is fit.
+/// Returns the body of a message if it is present and valid.
 fn checked(body: Option<String>) -> Result<String, Error> {
     let body = body.filter(|body| !body.is_empty());
     let body = body.ok_or_else(|| missing("MessageBody"))?;
@@ -261,7 +262,7 @@ fn checked(body: Option<String>) -> Result<String, Error> {
     Ok(body)
 }
 
-/// Returns the delay of a message, seconds.
+/// Returns the delay of a message, in seconds.
 fn delay(queue: &Queue, given: Option<i32>, is_fifo: bool) -> Result<u64, Error> {
     Ok(match given {
         Some(delay) if !(0..=DELAY_MAX).contains(&delay) => {
@@ -273,7 +274,8 @@ fn delay(queue: &Queue, given: Option<i32>, is_fifo: bool) -> Result<u64, Error>
     })
 }
 
-/// Writes the attributes that only SQS itself reads, in the form that their digest is made of.
+/// Writes the attributes that only SQS itself reads, in the encoding that their digest is computed
+/// from.
 fn encode_system(system: BTreeMap<String, MessageSystemAttributeValue>) -> Result<Vec<u8>, Error> {
     let system = system.into_iter().map(|(name, value)| {
         let value = MessageAttributeValue {
@@ -287,7 +289,7 @@ fn encode_system(system: BTreeMap<String, MessageSystemAttributeValue>) -> Resul
     envelope::encode(&system.collect())
 }
 
-/// Returns the details in the form for the log.
+/// Encodes the details for the log.
 pub(crate) fn encoded(details: &Details) -> Result<Body, Error> {
     Body::of(details).map_err(|error| Error::internal_failure(error.to_string()))
 }
@@ -302,13 +304,13 @@ fn joined(body: String, attributes: &[u8]) -> Bytes {
     all.freeze()
 }
 
-/// Returns the id for deduplication that a queue makes of a body: "a SHA-256 hash".
+/// Returns the deduplication id that a queue derives from a body: "a SHA-256 hash".
 fn of_content(body: &str) -> String {
     let digest = Sha256::digest(body.as_bytes());
     digest.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// Returns a short text that stands for some parts.
+/// Returns a short string that identifies a list of parts.
 fn unique(parts: &[&str]) -> String {
     let mut digest = Sha256::new();
     for part in parts {

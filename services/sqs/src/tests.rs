@@ -1,4 +1,4 @@
-//! The operations on a platform in memory, as JSON, as clients send them.
+//! Tests of the operations on an in-memory platform, called with JSON as clients call them.
 
 use std::sync::Arc;
 
@@ -216,7 +216,7 @@ fn dead_letters_go_to_their_queue_and_back() {
         sqs.memory.advance(30_000);
     }
     assert_eq!(sqs.counts(&dead), ["0", "0", "0"]);
-    // The retention begins anew.
+    // The retention period restarts.
     sqs.memory.advance(THREE_DAYS_MS);
     assert_eq!(bodies(&sqs.receive(&url)), ["bad"]);
 }

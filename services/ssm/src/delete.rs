@@ -24,7 +24,7 @@ pub(crate) async fn delete_parameter(
     }
 }
 
-/// Deletes several parameters, and names those that do not exist.
+/// Deletes several parameters, and lists those that do not exist.
 pub(crate) async fn delete_parameters(
     cx: &Context,
     input: DeleteParametersRequest,

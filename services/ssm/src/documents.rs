@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::names::Name;
 
-/// Versions that a parameter keeps.
+/// The maximum number of versions that a parameter retains.
 pub(crate) const VERSIONS_MAX: i64 = 100;
 /// The type of encrypted parameters.
 pub(crate) const SECURE: &str = "SecureString";
@@ -34,12 +34,13 @@ impl Stored for Parameter {
 }
 
 impl Parameter {
-    /// Returns the number of the oldest version that is kept. All versions after it are kept too.
+    /// Returns the number of the oldest version that is retained. All versions after it are
+    /// retained too.
     pub(crate) fn oldest(&self) -> i64 {
         (self.latest.number - VERSIONS_MAX + 1).max(1)
     }
 
-    /// Whether a version is kept.
+    /// Whether a version is retained.
     pub(crate) fn has(&self, number: i64) -> bool {
         (self.oldest()..=self.latest.number).contains(&number)
     }
@@ -120,8 +121,8 @@ impl Revealed {
         }
     }
 
-    /// Returns the value for a caller. Without decryption, AWS answers the ciphertext of a
-    /// SecureString. Hearth answers a text that stands for the version and not for its value.
+    /// Returns the value for a caller. Without decryption, AWS returns the ciphertext of a
+    /// SecureString. Hearth returns a placeholder that identifies the version, not its value.
     ///
     /// # Errors
     /// The caller cannot use the version's key.

@@ -10,7 +10,7 @@ use crate::names::Path;
 /// A list that can be filtered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum List {
-    /// DescribeParameters, which allows filters by tag besides.
+    /// DescribeParameters, which also allows filters by tag.
     Described,
     /// GetParametersByPath.
     ByPath,
@@ -36,12 +36,12 @@ struct Filter {
     tests: Vec<Test>,
 }
 
-/// A test of a text: a name, a type, a tag's value.
+/// A test of a string: a name, a type, a tag's value.
 #[derive(Debug)]
 enum Test {
     Equals(String),
     BeginsWith(String),
-    /// Contains the text, regardless of upper and lower case.
+    /// Contains the text, ignoring case.
     Contains(String),
     /// Below a path: at any depth if true, directly if false.
     Below(Path, bool),
@@ -74,7 +74,7 @@ impl Filters {
         self.0.iter().all(|filter| filter.matches(found))
     }
 
-    /// Returns a common beginning of the document names of all parameters that match.
+    /// Returns a common prefix of the document names of all parameters that match.
     pub(crate) fn prefix(&self) -> String {
         let prefixes = self.0.iter().map(Filter::prefix);
         prefixes.max_by_key(String::len).unwrap_or_default()
@@ -162,7 +162,7 @@ impl Filter {
         })
     }
 
-    /// Returns the common beginning of the names that match.
+    /// Returns the common prefix of the names that match.
     fn prefix(&self) -> String {
         if self.key != "Name" && self.key != "Path" {
             return String::new();

@@ -11,10 +11,11 @@ use crate::documents::Parameter;
 use crate::names::Reference;
 use crate::read::no_version;
 
-/// Labels of one version.
+/// The maximum number of labels per version.
 const LABELS_MAX: usize = 10;
 
-/// Gives labels to a version, by default the latest. A label leaves the version that it had.
+/// Attaches labels to a version, by default the latest. A label is removed from its previous
+/// version.
 pub(crate) async fn label_parameter_version(
     cx: &Context,
     input: LabelParameterVersionRequest,
@@ -37,7 +38,7 @@ pub(crate) async fn label_parameter_version(
     })
 }
 
-/// Takes labels from a version.
+/// Removes labels from a version.
 pub(crate) async fn unlabel_parameter_version(
     cx: &Context,
     input: UnlabelParameterVersionRequest,
@@ -63,7 +64,7 @@ pub(crate) async fn unlabel_parameter_version(
     })
 }
 
-/// Gives labels to the version with a number. `name` is for texts.
+/// Attaches labels to the version with a number. `name` is for error messages.
 fn attach(
     parameter: &mut Parameter,
     name: &str,
@@ -88,7 +89,7 @@ fn attach(
     Ok(())
 }
 
-/// Whether a text can be a label. The model bounds its length.
+/// Whether a string can be a label. The model bounds its length.
 fn is_valid(label: &str) -> bool {
     let lower = label.to_ascii_lowercase();
     let is_allowed =

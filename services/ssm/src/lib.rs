@@ -64,7 +64,7 @@ pub fn service() -> Service {
         .on(maintenance_window)
 }
 
-/// Answers that a maintenance window does not exist, since Hearth has none. Tools ask whether a
+/// Responds that a maintenance window does not exist, since Hearth has none. Tools check whether a
 /// window has been deleted.
 async fn maintenance_window(
     _: &Context,
@@ -75,17 +75,17 @@ async fn maintenance_window(
     Err(Error::new(codes::DOES_NOT_EXIST, text))
 }
 
-/// Returns the refusal of an input.
+/// Returns the error for invalid input.
 fn invalid(text: impl Into<String>) -> Error {
     Error::new(codes::VALIDATION, text)
 }
 
-/// Returns the answer about a parameter that does not exist. AWS sends no text for most operations.
+/// Returns the error for a parameter that does not exist. AWS sends no message for most operations.
 fn not_found() -> Error {
     Error::new(codes::PARAMETER_NOT_FOUND, "")
 }
 
-/// Returns the name in a token of a list.
+/// Returns the name in a pagination token.
 fn after(token: Option<&str>) -> Result<Option<String>, Error> {
     let Some(token) = token else {
         return Ok(None);
@@ -97,7 +97,7 @@ fn after(token: Option<&str>) -> Result<Option<String>, Error> {
     })
 }
 
-/// Returns the `MaxResults` of a list, which the model keeps between 1 and 50.
+/// Returns the `MaxResults` of a list, which the model constrains to between 1 and 50.
 fn limit(max_results: Option<i32>, default: usize) -> usize {
     max_results.map_or(default, |max| usize::try_from(max).unwrap_or(default))
 }

@@ -12,7 +12,7 @@ use crate::names::{Name, Path};
 use crate::read::answer;
 use crate::{after, invalid, limit};
 
-/// Parameters of a page, if the request does not say.
+/// The default page size.
 const PAGE: usize = 10;
 
 /// Reads the parameters below a path.
@@ -79,7 +79,7 @@ pub(crate) async fn describe_parameters(
     })
 }
 
-/// Converts a filter of the deprecated member `Filters`, in which names match by their beginning.
+/// Converts a filter of the deprecated member `Filters`, in which names match by prefix.
 fn modern(filter: ParametersFilter) -> ParameterStringFilter {
     let is_name = filter.key == "Name";
     ParameterStringFilter {

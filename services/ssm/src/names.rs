@@ -1,7 +1,7 @@
 //! Names of parameters, and the ways in which requests refer to them.
 //!
 //! `name` and `/name` are the same parameter. Its ARN ends with `parameter/name`. A name of more
-//! than one level, `/path/name`, always begins with a slash.
+//! than one level, `/path/name`, always starts with a slash.
 
 use crate::model::codes;
 use hearth_core::Arn;
@@ -9,16 +9,17 @@ use hearth_kit::{Error, Scope};
 
 use crate::invalid;
 
-/// Levels above a name. AWS documents 15 levels in all, but accepts 15 above the name.
+/// The maximum number of levels above a name. AWS documents 15 levels in all, but accepts 15 above
+/// the name.
 const DEPTH_MAX: usize = 15;
-/// Characters of a parameter's ARN.
+/// The maximum length of a parameter's ARN in characters.
 const ARN_MAX: usize = 1_011;
 
-/// AWS's refusal of most broken names.
+/// AWS's error message for most malformed names.
 const MALFORMED: &str = "Parameter name: can't be prefixed with \"ssm\" (case-insensitive). \
     If formed as a path, it can consist of sub-paths divided by slash symbol; each sub-path can be \
     formed as a mix of letters, numbers and the following 3 symbols .-_";
-/// AWS's refusal of broken paths, with its backslashes.
+/// AWS's error message for malformed paths, with its backslashes.
 const MALFORMED_PATH: &str = "The parameter doesn't meet the parameter name requirements. \
     The parameter name must begin with a forward slash \"/\". \
     It can't be prefixed with \\\"aws\\\" or \\\"ssm\\\" (case-insensitive). \
@@ -27,7 +28,7 @@ const MALFORMED_PATH: &str = "The parameter doesn't meet the parameter name requ
     All sub-paths, if specified, must use the forward slash symbol \"/\". \
     Valid example: /get/parameters2-/by1./path0_.";
 
-/// The name of a parameter, always with a slash before it. Documents are stored under it.
+/// The name of a parameter, always with a leading slash. Documents are stored under it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Name(String);
 
@@ -87,7 +88,7 @@ impl Name {
         format!("{}:{number:010}", self.0)
     }
 
-    /// Returns the name in the form of lists: without its slash, if it has one level.
+    /// Returns the name in the list format: without its slash, if it has one level.
     pub(crate) fn shown(&self) -> &str {
         let bare = &self.0[1..];
         if bare.contains('/') { &self.0 } else { bare }
@@ -115,14 +116,14 @@ pub(crate) enum Selector {
 pub(crate) struct Reference {
     /// The parameter.
     pub(crate) name: Name,
-    /// The name as answers repeat it, with or without a slash.
+    /// The name as responses echo it, with or without a slash.
     pub(crate) spelling: String,
     /// The version.
     pub(crate) selector: Selector,
 }
 
 impl Reference {
-    /// Reads a reference to any version.
+    /// Parses a reference to any version.
     pub(crate) fn new(scope: Scope<'_>, text: &str) -> Result<Self, Error> {
         let text = text.trim();
         let (resource, is_arn) = match text.starts_with("arn:") {
@@ -157,7 +158,7 @@ impl Reference {
         })
     }
 
-    /// Reads a reference to a parameter with all its versions.
+    /// Parses a reference to a parameter with all its versions.
     pub(crate) fn whole(scope: Scope<'_>, text: &str) -> Result<Name, Error> {
         let reference = Self::new(scope, text)?;
         match reference.selector {
@@ -194,7 +195,7 @@ fn resource_of<'a>(scope: Scope<'_>, arn: &'a str) -> Result<&'a str, Error> {
 pub(crate) struct Path(String);
 
 impl Path {
-    /// Reads a path, with or without a slash at its end.
+    /// Parses a path, with or without a trailing slash.
     pub(crate) fn new(text: &str) -> Result<Self, Error> {
         let text = text.trim();
         if text == "/" {
@@ -209,7 +210,7 @@ impl Path {
         Ok(Self(format!("/{bare}/")))
     }
 
-    /// Returns the beginning of the names below the path.
+    /// Returns the prefix of the names below the path.
     pub(crate) fn prefix(&self) -> &str {
         &self.0
     }

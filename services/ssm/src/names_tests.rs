@@ -1,4 +1,4 @@
-//! Tables of names, references and paths.
+//! Table-driven tests of names, references and paths.
 
 use crate::model::codes;
 use hearth_core::ids::AccountId;
@@ -15,7 +15,7 @@ fn with_scope<T>(run: impl FnOnce(Scope<'_>) -> T) -> T {
     })
 }
 
-/// Returns the shown name, or the code and text of the refusal.
+/// Returns the display name, or the code and message of the error.
 fn created(text: &str) -> Result<String, (hearth_kit::ErrorCode, String)> {
     let name = with_scope(|scope| Name::new(scope, text));
     name.map(|name| name.shown().to_owned())

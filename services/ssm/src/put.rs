@@ -12,9 +12,9 @@ use crate::documents::{Parameter, SECURE, VERSIONS_MAX, Version};
 use crate::names::{Name, Reference};
 use crate::{invalid, values};
 
-/// Parameters of an account, of all tiers.
+/// The maximum number of parameters per account, across all tiers.
 const PARAMETERS_MAX: u32 = 10_000;
-/// The key of AWS that encrypts a SecureString, if the caller names none.
+/// The AWS managed key that encrypts a SecureString, if the caller names none.
 const DEFAULT_KEY: &str = "alias/aws/ssm";
 
 /// Creates a parameter, or a new version of it.
@@ -79,8 +79,8 @@ pub(crate) async fn put_parameter(
     Err(too_many_writers())
 }
 
-/// Returns the version that a request makes, and its value if that is secret. Members that the
-/// request leaves out are as in the version before.
+/// Returns the version that a request creates, and its value if that is secret. Members that the
+/// request leaves out are inherited from the previous version.
 fn next(
     cx: &Context,
     input: &PutParameterRequest,
@@ -135,7 +135,7 @@ fn next(
     Ok((version, secret))
 }
 
-/// Returns the version that a new one displaces, if there are as many as a parameter keeps.
+/// Returns the version that a new one evicts, if the parameter is at its version limit.
 fn expired(name: &Name, found: &Found<Parameter>, new: i64) -> Result<Option<i64>, Error> {
     let oldest = new - VERSIONS_MAX;
     if oldest < 1 {

@@ -27,7 +27,7 @@ pub(crate) async fn get_parameter(
     })
 }
 
-/// Reads versions of several parameters, and names those that do not exist.
+/// Reads versions of several parameters, and lists those that do not exist.
 pub(crate) async fn get_parameters(
     cx: &Context,
     input: GetParametersRequest,
@@ -120,7 +120,7 @@ fn number(reference: &Reference, parameter: &Parameter) -> Result<i64, Error> {
     }
 }
 
-/// Returns the answer about a version that does not exist.
+/// Returns the error for a version that does not exist.
 pub(crate) fn no_version(name: &str, number: i64) -> Error {
     let text = format!(
         "Systems Manager could not find version {number} of {name}. Verify the version and try \
@@ -129,7 +129,7 @@ pub(crate) fn no_version(name: &str, number: i64) -> Error {
     Error::new(codes::PARAMETER_VERSION_NOT_FOUND, text)
 }
 
-/// Returns a version in the form of the answers to reads.
+/// Returns a version in the format of read responses.
 pub(crate) async fn answer(
     cx: &Context,
     name: &Name,

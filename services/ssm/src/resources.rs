@@ -1,18 +1,18 @@
-//! The ARNs that policies are asked about.
+//! The ARNs that policies are evaluated for.
 
 use hearth_kit::Scope;
 use serde_json::{Map, Value};
 
 use crate::names::Reference;
 
-/// Returns the ARNs of the parameters or of the path of a request. DescribeParameters is about all
-/// parameters, regardless of the members of the request.
+/// Returns the ARNs of the parameters or of the path of a request. DescribeParameters applies to
+/// all parameters, regardless of the members of the request.
 pub(crate) fn resources(
     scope: Scope<'_>,
     operation: &str,
     members: &Map<String, Value>,
 ) -> Vec<String> {
-    // Handlers refuse a broken name later. A caller with a policy for all parameters may see the
+    // Handlers reject a malformed name later. A caller with a policy for all parameters may see the
     // reason.
     let as_sent = |text: &str| {
         let text = text.trim().trim_start_matches('/');

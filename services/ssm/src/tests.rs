@@ -1,4 +1,4 @@
-//! The operations on a platform in memory, as JSON, as clients send them.
+//! Tests of the operations on an in-memory platform, called with JSON as clients call them.
 
 use crate::model::codes;
 use std::sync::Arc;
@@ -146,7 +146,7 @@ fn an_overwrite_keeps_the_members_that_it_leaves_out() {
         json!({"Name": "a", "Value": "x", "Overwrite": true}),
     );
     assert_eq!(code, codes::PARAMETER_PATTERN_MISMATCH);
-    // An empty pattern removes the old one, as Terraform asks for. Another type needs no key.
+    // An empty pattern removes the old one, as Terraform expects. Another type needs no key.
     store.ok(
         "PutParameter",
         json!({"Name": "a", "Value": "x", "Overwrite": true, "AllowedPattern": "",

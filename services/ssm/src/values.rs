@@ -6,19 +6,20 @@ use hearth_kit::Error;
 
 use crate::invalid;
 
-/// Characters of a value in the standard tier.
+/// The maximum length of a value in the standard tier, in characters.
 const STANDARD_CHARS: usize = 4_096;
-/// Characters of a value in the advanced tier.
+/// The maximum length of a value in the advanced tier, in characters.
 const ADVANCED_CHARS: usize = 8_192;
 
-/// The tier without costs at AWS, and the default.
+/// The tier that is free on AWS, and the default.
 const STANDARD: &str = "Standard";
 /// The tier of long values.
 const ADVANCED: &str = "Advanced";
-/// The choice of the lowest tier that fits.
+/// Selects the lowest tier that fits.
 const INTELLIGENT: &str = "Intelligent-Tiering";
 
-/// Refuses values that no parameter can have. No text repeats the value, which may be secret.
+/// Rejects values that no parameter can have. No error message includes the value, which may be
+/// secret.
 pub(crate) fn check(value: &str) -> Result<(), Error> {
     if value.is_empty() {
         return Err(invalid(
@@ -36,7 +37,7 @@ pub(crate) fn check(value: &str) -> Result<(), Error> {
     Ok(())
 }
 
-/// Chooses the tier of a new version. `current` is the tier of the version before. A parameter
+/// Chooses the tier of a new version. `current` is the tier of the previous version. A parameter
 /// never returns to a lower tier.
 pub(crate) fn tier(
     requested: Option<&str>,
@@ -74,7 +75,7 @@ pub(crate) fn tier(
     }
 }
 
-/// Refuses a value that does not match the parameter's pattern as a whole.
+/// Rejects a value that does not match the parameter's pattern as a whole.
 pub(crate) fn check_pattern(pattern: &str, value: &str) -> Result<(), Error> {
     let compiled = JavaRegex::whole(pattern).map_err(|error| {
         let text = "The syntax of the allowedPattern parameter is invalid.";
@@ -87,7 +88,7 @@ pub(crate) fn check_pattern(pattern: &str, value: &str) -> Result<(), Error> {
     Err(Error::new(codes::PARAMETER_PATTERN_MISMATCH, text))
 }
 
-/// Refuses unknown data types, and values that are not of their type.
+/// Rejects unknown data types, and values that are not of their type.
 pub(crate) fn check_data_type(data_type: &str, value: &str) -> Result<(), Error> {
     match data_type {
         "text" | "aws:ssm:integration" => Ok(()),
@@ -110,7 +111,7 @@ pub(crate) fn check_data_type(data_type: &str, value: &str) -> Result<(), Error>
     }
 }
 
-/// Refuses parameter policies, which would need a service that watches them. `[{}]` means none.
+/// Rejects parameter policies, which would need a service that watches them. `[{}]` means none.
 pub(crate) fn check_policies(policies: &str) -> Result<(), Error> {
     let parsed: Result<Vec<serde_json::Map<String, serde_json::Value>>, _> =
         hearth_core::json::from_str(policies);

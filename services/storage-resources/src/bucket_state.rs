@@ -1,4 +1,4 @@
-//! The state of buckets. S3 answers with XML, and each setting has an address of its own.
+//! The state of buckets. S3 responds with XML, and each setting has its own URL.
 
 use hearth_kit::cloudformation::{Job, get_s3, is_equivalent, is_filled, text};
 use hearth_kit::{Context, Failure};

@@ -1,4 +1,4 @@
-//! The types of S3.
+//! S3's CloudFormation resource types.
 
 use bytes::Bytes;
 use hearth_kit::Failure;
@@ -118,7 +118,7 @@ async fn s3(
         .method(method)
         .uri(format!("/{bucket}{query}"));
     let request = request.header("content-type", "application/xml");
-    // S3 wants to know that documents arrive whole.
+    // S3 requires a checksum of the document.
     let request = match body.is_empty() {
         true => request.body(body),
         false => request
@@ -136,7 +136,8 @@ async fn bucket(job: &Job<'_>) -> Result<Physical, Failure> {
             .unwrap_or_else(|| job.name("", 63).to_lowercase()),
     };
     if job.before.is_none() {
-        // An owner may create a bucket twice, and the stack would take one over that it did not make.
+        // An owner may create a bucket twice, and the stack would take over a bucket that it did
+        // not create.
         let place = (Method::HEAD, name.as_str(), "");
         if !job.is_own("BucketName") && s3(job, place, Bytes::new()).await.is_ok() {
             return Err(name_conflict("AWS::S3::Bucket", &name));
@@ -153,7 +154,7 @@ async fn bucket(job: &Job<'_>) -> Result<Physical, Failure> {
     Ok(physical(name, attributes, Value::Null))
 }
 
-/// Sets the settings of a bucket that changed.
+/// Applies a bucket's changed settings.
 async fn settings(job: &Job<'_>, name: &str) -> Result<(), Failure> {
     if job.is_due("ObjectLockEnabled") && job.text("ObjectLockEnabled").as_deref() == Some("true") {
         enable_object_lock(job, name).await?;

@@ -1,4 +1,4 @@
-//! `AWS::DynamoDB::GlobalTable`: a table with replicas. A cluster is one region, so that the replica of
+//! `AWS::DynamoDB::GlobalTable`: a table with replicas. A cluster is one region, so the replica of
 //! this region is the table.
 
 use std::sync::Mutex;

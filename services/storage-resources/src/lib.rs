@@ -14,7 +14,7 @@ use hearth_kit::cloudformation::{
 };
 use serde_json::{Value, json};
 
-/// The types for CloudFormation.
+/// The CloudFormation resource types.
 pub static PROVIDER: Provider = Provider::new(
     &[
         buckets::TYPES,

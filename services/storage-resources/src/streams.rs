@@ -1,4 +1,4 @@
-//! The types of Kinesis.
+//! Kinesis's CloudFormation resource types.
 
 use hearth_kit::Failure;
 use hearth_kit::cloudformation::{Job, Physical, Type, physical, text};
@@ -93,7 +93,7 @@ async fn stream(job: &Job<'_>) -> Result<Physical, Failure> {
     Ok(physical(name, attributes, Value::Null))
 }
 
-/// Returns the calls that lead from the summary of a stream to its desired state.
+/// Returns the calls that bring a stream from its reported summary to its desired state.
 fn changes(job: &Job<'_>, current: &Value) -> Vec<(&'static str, Value)> {
     let mut calls = Vec::new();
     let mode = job

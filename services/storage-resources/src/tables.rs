@@ -1,4 +1,4 @@
-//! The types of DynamoDB.
+//! DynamoDB's CloudFormation resource types.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -7,18 +7,18 @@ use hearth_kit::Failure;
 use hearth_kit::cloudformation::{Job, Physical, Type, member, physical, text};
 use serde_json::{Map, Value, json};
 
-/// The pause between two looks at a table or a stream that is being made.
+/// The polling interval for a table or a stream that is being created.
 pub(super) const LOOK_EVERY: Duration = Duration::from_millis(100);
-/// The most looks: ten minutes.
+/// The maximum number of polls: ten minutes.
 pub(super) const LOOKS_MAX: u32 = 6_000;
-/// The members of tables that are numbers. Templates may write them as texts.
+/// The members of tables that are numbers. Templates may write them as strings.
 const NUMBERS: [&str; 4] = [
     "ReadCapacityUnits",
     "WriteCapacityUnits",
     "MaxReadRequestUnits",
     "MaxWriteRequestUnits",
 ];
-/// The properties of a table that `CreateTable` takes as they are.
+/// The properties of a table that `CreateTable` accepts unchanged.
 const OF_TABLES: [&str; 9] = [
     "AttributeDefinitions",
     "BillingMode",
@@ -44,7 +44,7 @@ pub(super) const TYPES: &[Type] = &[Type {
     },
 }];
 
-/// Converts the texts of some members to numbers.
+/// Converts the string values of numeric members to numbers.
 fn with_numbers(value: Value) -> Value {
     match value {
         Value::Array(items) => items.into_iter().map(with_numbers).collect(),
@@ -109,7 +109,8 @@ pub(super) async fn table(job: &Job<'_>) -> Result<Physical, Failure> {
     table_settings(job, &name).await
 }
 
-/// Waits until a table is ready, sets what has an operation of its own, and returns its record.
+/// Waits until a table is ready, applies the settings that have their own operations, and returns
+/// its record.
 async fn table_settings(job: &Job<'_>, name: &str) -> Result<Physical, Failure> {
     let table = active_table(job, name).await?;
     if job.is_due("TimeToLiveSpecification") {
@@ -244,7 +245,7 @@ fn setting_changes(job: &Job<'_>, current: &Value, desired: &Value) -> Vec<Value
         }
     }
     if job.changed.contains("OnDemandThroughput") && desired["BillingMode"] == "PAY_PER_REQUEST" {
-        // The service keeps a limit that it does not get, and -1 removes one.
+        // The service leaves an omitted limit unchanged, and -1 removes a limit.
         let limit = |name: &str| desired["OnDemandThroughput"][name].as_i64().unwrap_or(-1);
         let limits = NUMBERS[2..]
             .iter()
@@ -255,7 +256,7 @@ fn setting_changes(job: &Job<'_>, current: &Value, desired: &Value) -> Vec<Value
         let stream = &table["StreamSpecification"];
         (stream["StreamEnabled"] == true).then(|| stream["StreamViewType"].clone())
     };
-    // The records of a stream keep their form, so another view needs a new stream.
+    // The records of a stream keep their form, so another view type needs a new stream.
     if job.changed.contains("StreamSpecification") && view(current) != view(desired) {
         changes.extend(
             view(current).map(|_| json!({ "StreamSpecification": { "StreamEnabled": false } })),
@@ -278,7 +279,8 @@ fn same_index<'t>(table: &'t Value, index: &Value) -> Option<&'t Value> {
     all.find(|other| other["IndexName"] == index["IndexName"])
 }
 
-/// Returns the change of the billing mode and of the capacities, which the service takes together.
+/// Returns the change of the billing mode and of the capacities, which the service requires in one
+/// call.
 fn capacity_change(job: &Job<'_>, current: &Value, desired: &Value) -> Option<Value> {
     let mut change = Map::new();
     let mode = desired["BillingMode"].as_str().unwrap_or("PROVISIONED");

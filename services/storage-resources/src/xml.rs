@@ -44,7 +44,7 @@ const NAMES: [(&str, &str); 11] = [
     ("TransitionInDays", "Days"),
 ];
 
-/// The deepest element that is read.
+/// The maximum nesting depth of elements that are read.
 const DEPTH_MAX: usize = 20;
 
 /// Returns the SHA-256 of a document in base64.
@@ -75,7 +75,7 @@ pub(crate) fn bucket_setting(property: &str, root: &str, value: &Value) -> Strin
     out + &format!("</{root}>")
 }
 
-/// Returns the rules of encryption. Templates may leave the algorithm out, and S3 requires it.
+/// Returns the encryption rules. Templates may leave the algorithm out, and S3 requires it.
 fn encryption(value: &Value) -> Value {
     let mut out = value.clone();
     let rules = out.get_mut("ServerSideEncryptionConfiguration");
@@ -87,7 +87,7 @@ fn encryption(value: &Value) -> Value {
     out
 }
 
-/// Returns the configuration of events with S3's names. Templates can switch EventBridge off.
+/// Returns the notification configuration with S3's names. Templates can switch EventBridge off.
 fn notification(value: &Value) -> Value {
     let mut out = value.as_object().cloned().unwrap_or_default();
     for entry in out.values_mut().filter_map(Value::as_array_mut).flatten() {
@@ -202,7 +202,7 @@ pub(crate) fn read_setting(property: &str, document: &str) -> Value {
     .unwrap_or_default()
 }
 
-/// Reads elements up to the end of the one that they are in. Returns the text after it too.
+/// Parses elements up to the end of their parent. Also returns the remaining text.
 fn read<'d>(property: &str, document: &'d str, depth: usize) -> (Value, &'d str) {
     if depth == 0 {
         return (Value::Null, "");

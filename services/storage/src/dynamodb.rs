@@ -1,6 +1,7 @@
-//! DynamoDB: tables in a database of SQLite. The crate dynoxide carries the operations out; this
-//! module puts this cluster's region and account into ARNs. `streams` has what the streams of tables
-//! need besides, `unchanged` writes without a record there, and `tables` members of answers.
+//! DynamoDB: tables in a SQLite database. The crate dynoxide executes the operations; this module
+//! puts this cluster's region and account into ARNs. `streams` adds what table streams need,
+//! `unchanged` suppresses stream records for no-op writes, and `tables` adds missing response
+//! members.
 
 mod expiry;
 mod streams;
@@ -22,7 +23,7 @@ use crate::json::{Answer, Backend, Front, Problem};
 use crate::limits::{self, LimitError};
 use crate::{Options, StartError};
 
-/// The answer to operations that dynoxide lacks.
+/// The response to operations that dynoxide lacks.
 const UNKNOWN_OPERATION: &str =
     r#"{"__type":"com.amazon.coral.service#UnknownOperationException"}"#;
 
@@ -31,7 +32,7 @@ pub(crate) struct Tables {
     database: Database,
     file: PathBuf,
     clock: SharedClock,
-    /// The place of the tables as clients see it, and as dynoxide does.
+    /// The region and account of the tables as clients see it, and as dynoxide does.
     ours: Place,
     theirs: Place,
 }
@@ -194,8 +195,8 @@ fn next_string(text: &str) -> Option<(&str, &str, &str)> {
 fn rename(name: &str, string: &str, from: &Place, to: &Place) -> Option<String> {
     let text = || serde_json::from_str::<String>(string).ok();
     let new = match name {
-        // Requests may name a table by its ARN, which dynoxide does not know. Policies decide about
-        // a text with another start as about a name.
+        // Requests may name a table by its ARN, which dynoxide does not know. Policies treat a
+        // string with any other prefix as a name.
         "TableName" => {
             let prefix = format!("arn:aws:dynamodb{}table/", from.part);
             text()?.strip_prefix(&prefix)?.to_owned()
@@ -212,7 +213,7 @@ fn rename(name: &str, string: &str, from: &Place, to: &Place) -> Option<String> 
     serde_json::to_string(&new).ok()
 }
 
-/// Reads the request, carries it out and writes the answer.
+/// Reads the request, executes it and writes the response.
 fn run<I: DeserializeOwned, O: Serialize>(
     text: &str,
     work: impl FnOnce(I) -> dynoxide::Result<O>,
@@ -249,7 +250,7 @@ fn unreadable(text: &str) -> DynoxideError {
 
 macro_rules! operations {
     ($($name:literal => $handler:path,)*) => {
-        /// Carries an operation out. Returns `None` if there is no such operation.
+        /// Executes an operation. Returns `None` if there is no such operation.
         fn call(database: &Database, operation: &str, text: &str) -> Option<dynoxide::Result<String>> {
             Some(match operation {
                 $($name => run(text, |input| $handler(database, input)),)*

@@ -1,6 +1,6 @@
-//! The front of the servers with a JSON protocol. It checks the key of a request, gives the request
-//! a thread, and lets the readers of streams wait for a record. `form` has documents in CBOR, and
-//! `subscription` answers in parts.
+//! The HTTP frontend of the servers with a JSON protocol. It checks the key of a request, gives the
+//! request a thread, and lets the readers of streams wait for a record. `form` has documents in
+//! CBOR, and `subscription` streamed responses.
 
 mod form;
 mod subscription;
@@ -32,9 +32,9 @@ use subscription::Events;
 /// The largest request. Source:
 /// <https://docs.aws.amazon.com/amazondynamodb/latest/developerguide/ServiceQuotas.html>
 const BODY_MAX_BYTES: usize = 17 << 20;
-/// The time between two deletions of what has expired. AWS may take days.
+/// The interval between purges of expired data. AWS may take days.
 const TIDY_EVERY: Duration = Duration::from_secs(60);
-/// The most requests that take a thread at a time.
+/// The maximum number of requests that occupy a thread at a time.
 const TURNS: usize = 8;
 /// The header with the longest wait of `GetRecords` for a record, in milliseconds. The readers of
 /// event sources send it.
@@ -44,10 +44,10 @@ const WAIT_MAX: Duration = Duration::from_secs(5);
 /// The pause after a write, so that many writes are read together.
 const WRITES: Duration = Duration::from_millis(5);
 
-/// The status and the document of an answer.
+/// The status and the document of a response.
 pub(crate) type Answer = (StatusCode, String);
 
-/// The reason why a request gets no answer of its operation.
+/// Why a request fails without a result from its operation.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Problem {
     /// The key or the signature is wrong.
@@ -58,7 +58,7 @@ pub(crate) enum Problem {
     Internal,
 }
 
-/// The service behind the front. Its functions may block.
+/// The service behind the frontend. Its functions may block.
 pub(crate) trait Backend: Send + Sync + 'static {
     /// The service in the scope of credentials.
     const NAME: &'static str;
@@ -66,22 +66,22 @@ pub(crate) trait Backend: Send + Sync + 'static {
     /// The name of the members with bytes, if clients may use CBOR.
     const BLOB: Option<&'static str> = None;
 
-    /// Carries an operation out.
+    /// Executes an operation.
     fn answer(&self, operation: &str, body: &[u8]) -> Answer;
 
-    /// Returns the service's form of a problem.
+    /// Formats a failure as this service's error response.
     fn problem(problem: Problem, text: String) -> Answer;
 
-    /// Deletes what has expired.
+    /// Deletes expired data.
     fn tidy(&self);
 }
 
-/// A service of one directory.
+/// The HTTP frontend of a service that is stored in one directory.
 pub(crate) struct Front<B>(Arc<Inner<B>>);
 
 struct Inner<B> {
     backend: B,
-    /// The places of requests that take a thread. The database serves one at a time.
+    /// The permits for requests that occupy a thread. The database serves one at a time.
     turns: Semaphore,
     /// The number of operations that may have written. `GetRecords` waits for the next one.
     written: watch::Sender<u64>,
@@ -119,7 +119,7 @@ impl<B: Backend> Front<B> {
         }))
     }
 
-    /// Deletes what has expired until the server ends.
+    /// Periodically deletes expired data until the server shuts down.
     pub(crate) async fn tidy(self, token: CancellationToken) {
         while token
             .run_until_cancelled(tokio::time::sleep(TIDY_EVERY))
@@ -127,14 +127,14 @@ impl<B: Backend> Front<B> {
             .is_some()
         {
             let inner = Arc::clone(&self.0);
-            // The next turn does what a lost thread left undone.
+            // The next round does what a lost thread left undone.
             let _ = blocking::run(move || inner.backend.tidy()).await;
             self.0.written.send_modify(|count| *count += 1);
         }
     }
 }
 
-/// A request behind the check of its key. The body is JSON.
+/// A request whose key has been verified. The body is JSON.
 struct Asked {
     operation: String,
     body: Bytes,
@@ -142,7 +142,7 @@ struct Asked {
     wait: Duration,
 }
 
-/// Whether an answer has no records and more may come.
+/// Whether a response has no records and more may come.
 fn is_empty(answer: &str) -> bool {
     let has_next = ["NextShardIterator", "ContinuationSequenceNumber"];
     let has_next = || has_next.iter().any(|name| answer.contains(name));
@@ -180,7 +180,7 @@ impl<B: Backend> Service<Request<Incoming>> for Front<B> {
 }
 
 impl<B: Backend> Inner<B> {
-    /// Reads a request, or returns the answer to one that is refused.
+    /// Reads a request, or returns the response that rejects it.
     async fn read(&self, parts: &Parts, body: Incoming, form: Form) -> Result<Asked, Answer> {
         let unreadable = |text: String| B::problem(Problem::Unreadable, text);
         let body = Limited::new(body, BODY_MAX_BYTES).collect().await;
@@ -201,7 +201,7 @@ impl<B: Backend> Inner<B> {
         })
     }
 
-    /// Carries an operation out. A reader of records waits until there is one.
+    /// Executes an operation. A reader of records waits until there is one.
     async fn answer(self: &Arc<Self>, asked: &Asked) -> Answer {
         let mut written = self.written.subscribe();
         let until = tokio::time::sleep(asked.wait);
@@ -219,7 +219,7 @@ impl<B: Backend> Inner<B> {
         }
     }
 
-    /// Carries an operation out.
+    /// Executes an operation.
     async fn once(self: Arc<Self>, operation: &str, body: Bytes) -> Answer {
         let operation = operation.to_owned();
         // The semaphore is never closed.

@@ -1,8 +1,8 @@
-//! Kinesis: data streams in a database of SQLite.
+//! Kinesis: data streams in a SQLite database.
 //! - `shards` has the rules of shards: which one a record belongs to, splits and merges.
-//! - `streams` makes, describes and deletes streams, and changes their settings.
+//! - `streams` creates, describes and deletes streams, and changes their settings.
 //! - `records` writes and reads records.
-//! - `consumers` keeps the names of consumers.
+//! - `consumers` stores the names of consumers.
 
 mod consumers;
 mod records;
@@ -38,7 +38,7 @@ CREATE TABLE IF NOT EXISTS records (
 CREATE INDEX IF NOT EXISTS records_by_shard ON records (stream, shard, id);
 CREATE INDEX IF NOT EXISTS records_by_age ON records (stream, arrived);
 ";
-/// The most records that one transaction deletes. Writers wait for that long.
+/// The maximum number of records that one transaction deletes. Writers wait for that long.
 const DELETED_MAX: usize = 1_000;
 const HOUR_MS: i64 = 3_600_000;
 
@@ -67,10 +67,10 @@ struct Stream {
     consumers: BTreeMap<String, i64>,
 }
 
-/// The reason why an operation was not carried out.
+/// The reason why an operation was not executed.
 #[derive(Debug)]
 enum Failure {
-    /// The name of AWS's exception, and its text.
+    /// The name of AWS's exception, and its message.
     Refused(&'static str, String),
     Database(String),
 }
@@ -120,7 +120,7 @@ impl Request<'_> {
         asked.unwrap_or(most).clamp(1, most)
     }
 
-    /// Returns a member that must be there.
+    /// Returns a required member.
     fn wanted(&self, member: &str) -> Result<&str, Failure> {
         self.text(member).ok_or_else(|| {
             let text = format!(
@@ -134,12 +134,12 @@ impl Request<'_> {
     fn stream(&self) -> Result<(i64, Stream), Failure> {
         let arns = ["StreamARN", "ResourceARN", "ConsumerARN"];
         let arn = arns.iter().find_map(|member| self.text(member));
-        // Behind the name, the ARN of a consumer has more parts.
+        // After the name, the ARN of a consumer has more parts.
         let of_arn = arn.and_then(|arn| arn.split('/').nth(1));
         let given = self.text("StreamName");
         let name = given.or(of_arn);
         let name = name.ok_or_else(|| invalid("Either StreamName or StreamARN is required."))?;
-        // Policies decide about the whole ARN, so its other parts must fit the stream, too.
+        // Policies evaluate the whole ARN, so its other parts must match the stream, too.
         let arn = arn.filter(|_| given.is_none());
         let fits = |stream: &Stream| {
             let is_whole = |rest: &str| rest.is_empty() || rest.starts_with('/');
@@ -286,7 +286,7 @@ impl Streams {
         })
     }
 
-    /// Does the work in a transaction. An error takes everything back.
+    /// Does the work in a transaction. An error rolls everything back.
     fn run(
         &self,
         input: Map<String, Value>,
@@ -351,7 +351,8 @@ impl Backend for Streams {
         refusal(status, kind, &text)
     }
 
-    /// Deletes the records and the closed shards that are older than their streams keep them.
+    /// Deletes the records and the closed shards that are older than their stream's retention
+    /// period.
     fn tidy(&self) {
         loop {
             let mut deleted = 0;

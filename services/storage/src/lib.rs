@@ -1,8 +1,8 @@
 //! The S3, DynamoDB and Kinesis servers of `hearth up`. They serve one machine: they listen on
-//! loopback and keep everything in one directory. Gateways pass clients' requests on to them.
-//! - `s3` keeps buckets and objects.
-//! - `dynamodb` keeps tables and their streams.
-//! - `kinesis` keeps data streams.
+//! loopback and store everything in one directory. Gateways forward client requests to them.
+//! - `s3` stores buckets and objects.
+//! - `dynamodb` stores tables and their streams.
+//! - `kinesis` stores data streams.
 //! - `limits` bounds a request before a parser gets it.
 //! - `json` is what DynamoDB and Kinesis share, and `server` accepts connections for all.
 
@@ -29,7 +29,7 @@ use tokio_util::task::TaskTracker;
 pub struct Options {
     /// The port on loopback. 0 picks a free one.
     pub port: u16,
-    /// The directory of a server. It is made if it is missing.
+    /// The directory of a server. It is created if it is missing.
     pub dir: PathBuf,
     /// The region and the account in ARNs.
     pub region: String,
@@ -37,7 +37,8 @@ pub struct Options {
     /// The only key that the servers accept, and its secret.
     pub access_key_id: String,
     pub secret_access_key: Secret,
-    /// The keys that seal the secret of encrypted files. The first key seals, and every key opens.
+    /// The keys that encrypt the secret of encrypted files. The first key encrypts, and every key
+    /// decrypts.
     pub sealing_keys: Vec<Secret>,
 }
 
@@ -102,7 +103,7 @@ pub async fn start(
 }
 
 impl Server {
-    /// Ends the server. Requests that run have a few seconds to end.
+    /// Shuts the server down. Running requests get a few seconds to finish.
     pub async fn shutdown(self) {
         self.token.cancel();
         self.tasks.wait().await;

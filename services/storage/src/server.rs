@@ -1,4 +1,4 @@
-//! The loop that accepts connections and serves them until the server ends.
+//! The loop that accepts connections and serves them until the server shuts down.
 
 use std::error::Error;
 use std::sync::Arc;
@@ -16,11 +16,12 @@ use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
-/// The most connections at a time. Gateways hold one for each request that they pass on.
+/// The maximum number of concurrent connections. Gateways hold one for each request that they
+/// forward.
 const CONNECTIONS_MAX: usize = 1_024;
-/// The longest time for the head of a request.
+/// The timeout for a request's head.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(60);
-/// The time that requests have to end with the server.
+/// The time that requests get to finish on shutdown.
 const LAST_REQUESTS: Duration = Duration::from_secs(5);
 /// The pause after a failed accept. The usual cause is a lack of file descriptors.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
@@ -57,7 +58,7 @@ where
                 continue;
             }
         };
-        // Answers are small or written in large pieces, so there is nothing to wait for.
+        // Responses are small or written in large chunks, so there is nothing to wait for.
         let _ = stream.set_nodelay(true);
         let connection = builder.serve_connection(TokioIo::new(stream), service.clone());
         let connection = connections.watch(connection);
@@ -69,6 +70,6 @@ where
         });
     }
     drop(listener);
-    // Connections that are still open then end with the process.
+    // Connections that are still open at that point close when the process exits.
     let _ = tokio::time::timeout(LAST_REQUESTS, connections.shutdown()).await;
 }

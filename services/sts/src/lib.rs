@@ -14,7 +14,7 @@ pub use model::*;
 /// The API as AWS's model describes it.
 static MODEL: LazyLock<Model> = LazyLock::new(|| Model::read(include_str!("../model.json")));
 
-/// Returns the service with its operations and their handlers. The node must have the parts of IAM.
+/// Returns the service with its operations and their handlers. The node must have IAM's components.
 /// Handlers check permissions themselves: a role says who may assume it.
 pub fn service() -> Service {
     Service::new(&MODEL, |_, _, _| Vec::new())

@@ -19,13 +19,13 @@ use hearth_node::credentials::{Issued, Session, Whose};
 use crate::codes as own;
 
 const ASSUME: &str = "sts:AssumeRole";
-/// The longest session by role chaining, in seconds. "The maximum for a session by role chaining is
-/// one hour".
+/// The maximum session duration with role chaining, in seconds. "The maximum for a session by role
+/// chaining is one hour".
 const CHAINED_MAX_S: u32 = 3_600;
 /// The code of invalid tags.
 const INVALID_VALUE: ErrorCode = ErrorCode::new("InvalidParameterValue", 400);
-/// The longest session of the account itself, in seconds. "Credentials that are created by using
-/// account credentials can range from 900 seconds up to a maximum of 3,600 seconds".
+/// The maximum session duration for the account itself, in seconds. "Credentials that are created
+/// by using account credentials can range from 900 seconds up to a maximum of 3,600 seconds".
 pub(super) const ROOT_MAX_S: u32 = 3_600;
 
 pub(super) async fn caller_identity(
@@ -45,7 +45,8 @@ pub(super) fn unexpected() -> ApiError {
     ApiError::new(codes::SERVICE_FAILURE, "The role cannot be used.")
 }
 
-/// Converts a number of the model to an unsigned one. The model has refused negative numbers.
+/// Converts a number of the model to an unsigned one. The model has already rejected negative
+/// numbers.
 pub(super) fn unsigned(value: i32) -> u32 {
     u32::try_from(value).unwrap_or_default()
 }
@@ -92,8 +93,8 @@ pub(super) async fn assume_role(
     })
 }
 
-/// Returns the session's attributes beside its policies. They come from the request, and from the
-/// caller's own session, which passes some on.
+/// Returns the session's attributes other than its policies. They come from the request, and some
+/// are inherited from the caller's own session.
 fn attributes(caller: &Caller, input: &AssumeRoleRequest) -> Result<SessionAttributes, ApiError> {
     let tags = pairs(input.tags.as_deref());
     let transitive = input.transitive_tag_keys.as_deref().unwrap_or_default();
@@ -117,7 +118,7 @@ pub(super) fn pairs(tags: Option<&[Tag]>) -> impl Iterator<Item = (String, Strin
     })
 }
 
-/// Returns the attributes of a new session if they are valid and have room in its token.
+/// Returns the attributes of a new session if they are valid and fit in its token.
 pub(super) fn fitting(
     given: hearth_core::Result<SessionAttributes>,
 ) -> Result<SessionAttributes, ApiError> {
@@ -272,7 +273,7 @@ pub(super) fn shown(issued: Issued) -> Credentials {
     }
 }
 
-/// Returns the user or account that a session is made for. "you cannot call GetSessionToken with
+/// Returns the user or account that a session is created for. "you cannot call GetSessionToken with
 /// session credentials", and the same is true of GetFederationToken.
 pub(super) fn session_owner(caller: &Caller, operation: &str) -> Result<Whose, ApiError> {
     match &caller.identity {

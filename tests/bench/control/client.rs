@@ -21,7 +21,7 @@ use sha2::Digest as _;
 
 const CLUSTER_ID: &str = "bench-control";
 const TIMEOUT: Duration = Duration::from_secs(30);
-/// The number of tries for a decision. As a gateway does, the bench asks again after a pause while
+/// The number of attempts to get a decision. Like a gateway, the bench retries after a delay while
 /// no worker is known.
 const NEED_TRIES: u32 = 500;
 const NEED_PAUSE: Duration = Duration::from_millis(20);
@@ -52,7 +52,7 @@ impl Controllers {
         ControlClient::new(self.channels[turn % self.channels.len()].clone())
     }
 
-    /// Runs an operation at the controller with this turn.
+    /// Runs an operation on the controller selected by this turn.
     pub(crate) async fn execute(
         &self,
         turn: usize,
@@ -123,7 +123,7 @@ impl Controllers {
         }
     }
 
-    /// Asks for one cold-start decision: a worker that holds a permit of the function, committed
+    /// Requests one cold-start decision: a worker that holds a permit of the function, committed
     /// and taken.
     pub(crate) async fn need(&self, turn: usize, name: &FunctionName) -> anyhow::Result<()> {
         let request = pb::NeedCapacityRequest {
@@ -144,7 +144,7 @@ impl Controllers {
                     let reply = reply.into_inner();
                     match reply.outcome() {
                         Outcome::Granted => return Ok(()),
-                        // A new leader has no heartbeat of its workers yet.
+                        // A new leader has no heartbeat from its workers yet.
                         Outcome::NoWorker => tokio::time::sleep(NEED_PAUSE).await,
                         other => bail!("{name}: {other:?} {}", reply.reason),
                     }
@@ -158,7 +158,7 @@ impl Controllers {
         bail!("{name}: asked too often")
     }
 
-    /// Watches the catalog as a gateway does, from the controller with this turn.
+    /// Watches the catalog as a gateway does, from the controller selected by this turn.
     pub(crate) async fn watch(
         &self,
         turn: usize,

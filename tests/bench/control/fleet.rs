@@ -1,5 +1,6 @@
-//! The simulated workers: the real worker role many times in one process, with a driver that plays
-//! a function instead of making a sandbox. Code is fetched and unpacked as on a real worker.
+//! The simulated workers: the real worker role many times in one process, with a driver that
+//! simulates a function instead of creating a sandbox. Code is fetched and unpacked as on a real
+//! worker.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -28,7 +29,7 @@ pub(crate) struct Fleet {
     pub(crate) controllers: Vec<String>,
 }
 
-/// Runs until its standard input ends.
+/// Runs until its standard input is closed.
 pub(crate) async fn run(file: &Path) -> anyhow::Result<()> {
     let text = std::fs::read(file).with_context(|| format!("reading {}", file.display()))?;
     let fleet: Fleet = serde_json::from_slice(&text).context("reading the fleet's file")?;
@@ -76,7 +77,7 @@ fn options(fleet: &Fleet, id: u64, runtimes: &Path) -> Options {
     options
 }
 
-/// Makes a pack for `provided.al2023`. The driver plays its program.
+/// Creates a pack for `provided.al2023`. The driver simulates its program.
 fn fake_pack(dir: &Path) -> std::io::Result<()> {
     let pack = dir.join("provided.al2023");
     std::fs::create_dir_all(pack.join("root/var/task"))?;
@@ -84,7 +85,7 @@ fn fake_pack(dir: &Path) -> std::io::Result<()> {
     std::fs::write(pack.join("runtime.toml"), manifest)
 }
 
-/// Plays a function that answers every event with `{}`.
+/// Simulates a function that responds to every event with `{}`.
 async fn play(sandbox: FakeSandbox) -> ExitStatus {
     match answer_events(&sandbox).await {
         Ok(()) => ExitStatus::Exited(0),
@@ -109,7 +110,7 @@ async fn answer_events(sandbox: &FakeSandbox) -> std::io::Result<()> {
     }
 }
 
-/// Sends a request, reads the whole answer and returns its head.
+/// Sends a request, reads the whole response and returns its head.
 async fn exchange(connection: &mut DuplexStream, request: &[u8]) -> std::io::Result<String> {
     connection.write_all(request).await?;
     let mut buffer = Vec::with_capacity(1_024);

@@ -1,4 +1,4 @@
-//! `make bench-control`: the control plane at the scale of a machine hall. Three real controllers
+//! `make bench-control`: the control plane at the scale of a data center. Three real controllers
 //! and a real gateway run as one process each. One more process has all simulated workers (the real
 //! role with a fake sandbox driver). All of them talk over loopback.
 //!
@@ -8,9 +8,9 @@
 //! Then the bench measures cold starts end to end, for a minute at most.
 //!
 //! On two cores shared by all processes, all of 300 workers and 3,000 functions start. With 1,000
-//! workers and 10,000 functions, some of the cold starts through the gateway fail or have no turn.
-//! The report shows them beside the cold starts that were answered. To start all of them takes more
-//! cores.
+//! workers and 10,000 functions, some of the cold starts through the gateway fail or are never
+//! attempted. The report shows them next to the cold starts that got a response. To start all of
+//! them takes more cores.
 
 mod client;
 #[path = "../cpu.rs"]
@@ -23,7 +23,7 @@ mod report;
 use anyhow::Context as _;
 use hearth_tests::cluster::repository;
 
-/// The size of the machine hall.
+/// The size of the simulated data center.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Scale {
     pub(crate) workers: u64,

@@ -26,15 +26,15 @@ use super::{Scale, cpu};
 const CONCURRENCY: usize = 256;
 /// The number of progress reports for a set of operations.
 const PROGRESS: usize = 4;
-/// The longest wait for a state that the bench needs, in milliseconds.
+/// The maximum wait for a state that the bench needs, in milliseconds.
 const TIMEOUT_MS: u64 = 600_000;
-/// The watchers of the catalog that are timed, beside all workers.
+/// The number of catalog watchers that are timed, in addition to all workers.
 const WATCHERS: usize = 24;
-/// The changes that are timed on their way to the watchers.
+/// The number of changes whose propagation to the watchers is timed.
 const CHANGES: usize = 50;
-/// The time for which the idle leader is measured. It only receives heartbeats of its workers.
+/// The time for which the idle leader is measured. It only receives heartbeats from its workers.
 const QUIET: Duration = Duration::from_secs(5);
-/// The time after which the cold starts through the gateway end, even if some are left.
+/// The time after which the cold starts through the gateway stop, even if some are left.
 const COLD_STARTS: Duration = Duration::from_secs(60);
 
 struct Bench {
@@ -141,7 +141,7 @@ impl Bench {
         })
     }
 
-    /// Measures cold starts end to end. A cold start that fails is counted and does not end the
+    /// Measures cold starts end to end. A cold start that fails is counted and does not stop the
     /// run.
     async fn through_gateway(
         &mut self,
@@ -399,8 +399,8 @@ where
     Ok(Rate::of(latencies, took))
 }
 
-/// Runs the work for all items, with a limited number at a time, until the span is over. Returns
-/// the latencies and failures of the items that ended, and the time taken.
+/// Runs the work for all items, with a limited number at a time, until the time is up. Returns the
+/// latencies and failures of the items that completed, and the time taken.
 async fn within<T, F>(
     span: Duration,
     items: Vec<T>,

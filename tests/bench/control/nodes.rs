@@ -1,5 +1,5 @@
 //! The processes of the bench: controllers and a gateway as users run them, and the fleet of
-//! simulated workers. The processes end when the value is dropped.
+//! simulated workers. The processes are terminated when the value is dropped.
 
 use std::collections::BTreeMap;
 use std::net::{SocketAddr, TcpListener};
@@ -23,7 +23,7 @@ const ACCOUNT: &str = "000000000000";
 /// The file descriptors of the fleet. Each worker has two listeners and a handful of connections.
 const DESCRIPTORS: u64 = 200_000;
 
-/// The processes of the bench, as the module's text says.
+/// The processes of the bench; see the module documentation.
 #[derive(Debug)]
 pub(crate) struct Nodes {
     children: Vec<Child>,
@@ -96,7 +96,7 @@ impl Nodes {
         Ok(())
     }
 
-    /// Returns an error as soon as one of the processes has ended.
+    /// Returns an error as soon as one of the processes has exited.
     pub(crate) fn all_run(&mut self) -> anyhow::Result<()> {
         for child in &mut self.children {
             if let Some(status) = child.try_wait().context("looking for a process")? {
@@ -219,8 +219,8 @@ fn controller(
     };
     let reserved = u32::try_from(scale.functions).unwrap_or(u32::MAX / 2);
     options.accounts.concurrency = reserved + 1_000;
-    // All nodes share two cores, so a ping may be answered late. On machines of their own, nodes
-    // answer it at once.
+    // All nodes share two cores, so a ping response may be late. On dedicated machines, nodes
+    // respond immediately.
     options.server.keep_alive_interval = HumanDuration::from_secs(10);
     options.server.keep_alive_timeout = HumanDuration::from_secs(20);
     options.workers.silent_after = HumanDuration::from_secs(10);

@@ -24,17 +24,17 @@ pub(crate) struct Report {
     pub(crate) catalog: Catalog,
     pub(crate) leader: Leader,
     pub(crate) fleet_bytes_per_worker: u64,
-    /// The numbers of the gateway, which are measured last. `None` if the run did not get so far.
+    /// The numbers of the gateway, which are measured last. `None` if the run did not get that far.
     pub(crate) gateway: Option<Gateway>,
 }
 
 /// Cold starts end to end, through one gateway.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Gateway {
-    /// The number of functions to be started. Functions beyond `cold_starts` and `failed` had no
-    /// turn, or no answer in time.
+    /// The number of functions to be started. Functions beyond `cold_starts` and `failed` were
+    /// never attempted, or got no response in time.
     pub(crate) wanted: usize,
-    /// The cold starts with a good answer.
+    /// The cold starts with a successful response.
     pub(crate) cold_starts: Rate,
     pub(crate) failed: usize,
     /// The number of failures by status and reason.
@@ -43,7 +43,7 @@ pub(crate) struct Gateway {
     pub(crate) resident_bytes: u64,
 }
 
-/// The numbers of concurrent operations.
+/// The measurements of a set of concurrent operations.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Rate {
     pub(crate) count: usize,
@@ -65,7 +65,7 @@ impl Rate {
     }
 }
 
-/// The way of a change to the watchers of the catalog.
+/// The propagation of a change to the catalog's watchers.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Catalog {
     pub(crate) changes: usize,
@@ -92,7 +92,7 @@ impl Catalog {
 /// The cost of the leader.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Leader {
-    /// The number of terms that began during the run. If there are any, the numbers mix several
+    /// The number of terms that started during the run. If there are any, the numbers mix several
     /// leaders.
     pub(crate) changes: u64,
     pub(crate) bytes_per_worker: u64,

@@ -19,7 +19,7 @@ const EACH: usize = 10;
 /// The number of bare runs before the burst, and again after it.
 const BARE: usize = 21;
 
-/// The memory that the worker believes to have, in MB. All sandboxes must fit at the same time.
+/// The memory that the worker believes it has, in MB. All sandboxes must fit at the same time.
 const MEMORY_MIB: &str = "80000";
 
 pub(crate) async fn measure() -> anyhow::Result<Row> {

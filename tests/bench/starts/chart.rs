@@ -8,7 +8,7 @@ const LINE: f64 = 34.0;
 const LEFT: f64 = 330.0;
 /// The position of the goal.
 const GOAL: f64 = 300.0;
-/// The length at which bars are cut.
+/// The length at which bars are clipped.
 const LONGEST: f64 = 1.6;
 
 /// Returns an SVG of the rows.

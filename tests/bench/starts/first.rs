@@ -1,5 +1,5 @@
-//! The first answer of functions that were never invoked before, each next to a bare exec of the
-//! same program.
+//! The time to first response of functions that were never invoked before, each next to a bare exec
+//! of the same program.
 
 use std::time::Duration;
 
@@ -24,7 +24,7 @@ const MANY_ROUNDS: usize = 15;
 /// next start.
 const PAUSE: Duration = Duration::from_millis(400);
 
-/// One kind of function.
+/// The cold start results for one kind of function.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Cold {
     pub(crate) function: &'static str,
@@ -121,7 +121,7 @@ pub(crate) async fn rows(cluster: &Running, only: &[String]) -> anyhow::Result<V
     Ok(rows)
 }
 
-/// Measures the first answers of a number of functions and of as many bare programs, in turn.
+/// Measures the first responses of a number of functions and of as many bare programs, alternately.
 async fn interleaved(
     cluster: &Running,
     kind: Kind,

@@ -39,8 +39,8 @@ pub(crate) async fn measure() -> anyhow::Result<Vec<Row>> {
         let during = available_mib()?;
         drop(waiting);
         tokio::time::sleep(SETTLE).await;
-        // Other programs on the host change the free memory too. The bench takes that change to be
-        // as fast before as after.
+        // Other programs on the host change the free memory too. The bench assumes that this change
+        // has the same rate before and after.
         let around = f64::midpoint(before, available_mib()?);
         let one = (around - during) / EMPTY as f64;
         // The first round fills caches of the kernel, so it does not count.

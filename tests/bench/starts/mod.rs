@@ -1,8 +1,8 @@
-//! `make bench-cold`: the cost of starts, each number beside its reference in the same run. The
+//! `make bench-cold`: the cost of starts, each number next to its baseline in the same run. The
 //! bench prints a table, and writes JSON and a chart under `target/bench/`.
 //!
 //! [`first`] measures as a client of a gateway. [`sandbox`] and [`memory`] drive the native driver
-//! alone. [`burst`] asks for many starts at once.
+//! alone. [`burst`] requests many starts at once.
 
 mod burst;
 mod chart;
@@ -26,9 +26,9 @@ pub(crate) struct Row {
     pub(crate) rounds: usize,
     /// The median of the measurements.
     pub(crate) value: f64,
-    /// The median of the reference, or 0 where the goal is an amount.
+    /// The median of the baseline, or 0 where the goal is an absolute value.
     pub(crate) reference_value: f64,
-    /// The limit for the ratio, or for `value` where there is no reference.
+    /// The limit for the ratio, or for `value` where there is no baseline.
     pub(crate) must: f64,
     pub(crate) aim: f64,
 }
@@ -44,7 +44,7 @@ impl Row {
     }
 }
 
-/// Returns the median of the values, as a number for reading.
+/// Returns the median of the values, for display.
 pub(crate) fn median(mut values: Vec<f64>) -> f64 {
     values.sort_by(f64::total_cmp);
     values.get(values.len() / 2).copied().unwrap_or(0.0)
@@ -73,7 +73,7 @@ pub(crate) async fn bench() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Measures some of the first answers alone, by their short names. Nothing is written.
+/// Measures some of the first responses alone, by their short names. Nothing is written.
 pub(crate) async fn first_answers(only: &[String]) -> anyhow::Result<()> {
     let dir = tempfile::tempdir().context("making a directory")?;
     let cluster = TestCluster::new(dir.path(), 1, 1, 1).start().await?;

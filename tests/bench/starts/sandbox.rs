@@ -1,5 +1,5 @@
-//! The native driver alone: an empty sandbox beside `runc run` of the same no-op, and the time that
-//! freezing adds to an invocation.
+//! The native driver alone: an empty sandbox compared with `runc run` of the same no-op, and the
+//! time that freezing adds to an invocation.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -27,7 +27,7 @@ pub(crate) fn root(runtime: &str) -> PathBuf {
         .join("root")
 }
 
-/// Makes a driver of its own, with its images in `dir`.
+/// Creates a separate driver, with its images in `dir`.
 pub(crate) async fn driver(dir: &Path) -> anyhow::Result<NativeDriver> {
     let spawner = SpawnerCommand {
         program: build_dir()?.join("hearth-spawner"),
@@ -125,8 +125,8 @@ pub(crate) async fn measure() -> anyhow::Result<Vec<Row>> {
     Ok(rows)
 }
 
-/// Makes a bundle of the same root and program. It is as `runc spec` makes it, except for the
-/// terminal.
+/// Creates a bundle with the same root and program. It is what `runc spec` generates, except for
+/// the terminal.
 async fn bundle(dir: &Path) -> anyhow::Result<PathBuf> {
     let bundle = dir.join("bundle");
     std::fs::create_dir_all(&bundle).context("making a bundle")?;
@@ -157,7 +157,7 @@ async fn bundle(dir: &Path) -> anyhow::Result<PathBuf> {
     Ok(bundle)
 }
 
-/// Measures an echo of a program inside, in turn with and without a freeze between two echoes.
+/// Measures an echo of a program inside, alternately with and without a freeze between two echoes.
 async fn freezing(driver: &NativeDriver) -> anyhow::Result<Row> {
     const ECHOES: usize = 201;
     let script = "import socket; s = socket.create_connection(('127.0.0.1', 9001))\nwhile True: s.sendall(s.recv(1))";

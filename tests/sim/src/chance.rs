@@ -1,12 +1,12 @@
-//! The one source of chance of a run's plan. Its draws are the same on every platform and with
-//! every release of every crate.
+//! The single source of randomness for a run's plan. Its output is the same on every platform and
+//! with every release of every crate.
 
 /// The SplitMix64 generator (Steele, Lea, Flood 2014).
 #[derive(Clone, Debug)]
 pub struct Chance(u64);
 
 impl Chance {
-    /// Makes a generator. The same seed gives the same draws.
+    /// Creates a generator. The same seed gives the same draws.
     #[must_use]
     pub fn new(seed: u64) -> Self {
         Self(seed)
@@ -21,17 +21,17 @@ impl Chance {
         z ^ (z >> 31)
     }
 
-    /// Returns a number of `0..n`, or 0 for an `n` of 0.
+    /// Returns a number in `0..n`, or 0 for an `n` of 0.
     pub fn below(&mut self, n: u64) -> u64 {
         self.draw() % n.max(1)
     }
 
-    /// Returns a number of `from..=to`.
+    /// Returns a number in `from..=to`.
     pub fn between(&mut self, from: u64, to: u64) -> u64 {
         from + self.below(to.saturating_sub(from) + 1)
     }
 
-    /// Whether this draw is one of the `p` in a hundred that are true.
+    /// Returns true with a probability of `p` percent.
     pub fn percent(&mut self, p: u64) -> bool {
         self.below(100) < p
     }
@@ -45,7 +45,7 @@ impl Chance {
         &of[usize::try_from(self.below(n)).unwrap_or(0)]
     }
 
-    /// Returns a pause of an open-loop load. Pauses are exponentially distributed with this mean,
+    /// Returns a delay for an open-loop load. Delays are exponentially distributed with this mean,
     /// and at most ten times the mean.
     pub fn pause_ms(&mut self, mean_ms: u64) -> u64 {
         #[expect(
@@ -61,7 +61,7 @@ impl Chance {
         pause.min(10 * mean_ms)
     }
 
-    /// Returns a separate source for a part of the world.
+    /// Returns a separate generator for a part of the world.
     pub fn fork(&mut self) -> Self {
         Self(self.draw())
     }

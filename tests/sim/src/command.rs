@@ -1,5 +1,5 @@
 //! The command line. Each seed runs in its own process: dependencies keep counters and caches for
-//! the life of a process, and a panic ends only one run.
+//! the life of a process, and a panic aborts only one run.
 
 #[cfg(feature = "planted-bugs")]
 #[path = "mutants.rs"]
@@ -16,8 +16,8 @@ use rand::SeedableRng as _;
 use crate::tally::Histories;
 use crate::world;
 
-/// The processor time after which a run is ended, since it does not end by itself. Wall time says
-/// nothing on a machine that others use.
+/// The processor time after which a run that does not finish is killed. Wall time is meaningless on
+/// a shared machine.
 const CPU_SECONDS_A_RUN: &str = "180";
 
 /// Runs the command of the arguments.
@@ -163,8 +163,8 @@ fn run_apart(seed: u64, more: &[&str]) -> Ran {
     }
 }
 
-/// Runs seeds side by side. `each` gets the output of each run, in the order in which the runs end,
-/// until `each` has enough.
+/// Runs seeds in parallel. `each` gets the output of each run, in the order in which the runs
+/// finish, until `each` has enough.
 fn side_by_side(seeds: &[u64], jobs: u64, more: &[&str], each: impl Fn(u64, Ran) -> bool + Sync) {
     let next = AtomicU64::new(0);
     std::thread::scope(|scope| {
@@ -192,7 +192,7 @@ fn many(from: u64, count: u64, jobs: u64) -> ExitCode {
     every(&seeds, jobs, &format!("{count} seeds from {from}"))
 }
 
-/// Runs the seeds of a file, which once failed. Each line has a seed and then its failure.
+/// Runs the seeds in a file, each of which once failed. Each line has a seed and then its failure.
 fn known(file: &str, jobs: u64) -> ExitCode {
     let text = match std::fs::read_to_string(file) {
         Ok(text) => text,

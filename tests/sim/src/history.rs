@@ -1,5 +1,4 @@
-//! Calls to the metadata of one function, and their effects one after the other. The search is in
-//! `linear`.
+//! Metadata calls for one function, and their sequential semantics. The search is in `linear`.
 
 use crate::linear::{self, Model, Timed, Verdict};
 
@@ -20,10 +19,10 @@ pub enum Ask {
     Delete,
 }
 
-/// An answer.
+/// A response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Answer {
-    /// The call was carried out.
+    /// The call was applied.
     Done,
     /// The value.
     Value(u64),
@@ -31,11 +30,10 @@ pub enum Answer {
     Limit(Option<u64>),
     /// The function does not exist.
     Missing,
-    /// The call was refused for the state of the function (409). The function exists, and nothing
-    /// happened.
+    /// The call was rejected because of the state of the function (409). The function exists, and
+    /// nothing happened.
     Conflict,
-    /// The call was refused for its content (400) or for the number of calls (429). Nothing
-    /// happened.
+    /// The call was rejected as invalid (400) or throttled (429). Nothing happened.
     Refused,
 }
 
@@ -44,12 +42,12 @@ pub enum Answer {
 pub struct Call {
     /// The request.
     pub ask: Ask,
-    /// The answer.
+    /// The response.
     pub answer: Option<Answer>,
-    /// The place of the request among all requests and answers ([`crate::ledger::Seen::moment`]).
-    /// One millisecond may have many of them.
+    /// The position of the request among all requests and responses
+    /// ([`crate::ledger::Seen::moment`]). One millisecond may have many of them.
     pub began: u64,
-    /// The place of the answer.
+    /// The position of the response.
     pub ended: u64,
     /// The time of the request in milliseconds, for the reader of a report.
     pub at_ms: u64,
@@ -60,7 +58,7 @@ type Function = Option<(u64, Option<u64>)>;
 
 struct OneFunction;
 
-/// Returns the state after a call that is carried out, for any answer.
+/// Returns the state after a call that is applied, regardless of its response.
 fn effect(state: Function, ask: Ask) -> Function {
     match (ask, state) {
         (Ask::Create(value), None) => Some((value, None)),
@@ -85,7 +83,7 @@ impl Model for OneFunction {
         let state = *state;
         let is_right = match (ask, answer) {
             // The outcome is unknown. The order without this call stands for a call that was not
-            // carried out.
+            // applied.
             (_, None) => return vec![effect(state, *ask)],
             (Ask::Create(_), Some(Answer::Done)) => state.is_none(),
             (Ask::Get, Some(Answer::Value(value))) => state.is_some_and(|(v, _)| v == *value),
@@ -119,16 +117,16 @@ impl Model for OneFunction {
     }
 }
 
-/// The result of the check for calls that do not break the promise.
+/// The result of the check for calls that do not violate the invariant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fits {
-    /// The calls can be put in order.
+    /// The calls can be linearized.
     Yes,
-    /// The search was given up.
+    /// The search gave up.
     Undecided,
 }
 
-/// Whether the call matters to the check. A call that did nothing, or a read without an answer,
+/// Whether the call matters to the check. A call that did nothing, or a read without a response,
 /// fits everywhere. Such a call would double the work of the search.
 fn matters(call: &Call) -> bool {
     match (call.ask, call.answer) {
@@ -145,7 +143,7 @@ fn matters(call: &Call) -> bool {
     }
 }
 
-/// Checks that the calls to one function, which did not exist before, can be put in order.
+/// Checks that the calls to one function, which did not exist before, can be linearized.
 ///
 /// # Errors
 /// The calls that fit nowhere.
@@ -234,7 +232,7 @@ mod tests {
         }
     }
 
-    /// One deletion is carried out twice: before and after a creation.
+    /// One deletion is applied twice: before and after a creation.
     #[test]
     fn a_deletion_that_is_done_twice_is_found() {
         let calls = [

@@ -23,13 +23,13 @@ pub struct Running {
     pub worker: String,
     /// The sandbox, unique in the run.
     pub sandbox: String,
-    /// The function that the sandbox was made for.
+    /// The function that the sandbox was created for.
     pub function: Key,
-    /// The begin of the event, in milliseconds of the run.
+    /// The start of the event, in milliseconds of the run.
     pub since_ms: u64,
 }
 
-/// The end of an invocation for its client.
+/// The outcome of an invocation as its client saw it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Ending {
     /// Status 200 without a function error, and the value of the configuration that ran.
@@ -41,7 +41,7 @@ pub enum Ending {
     Failed,
     /// Another status.
     Refused(u16),
-    /// No answer: the connection broke, or the client gave up.
+    /// No response: the connection broke, or the client gave up.
     NoAnswer,
 }
 
@@ -56,11 +56,11 @@ pub struct Invocation {
     pub target: Key,
     /// The time of the request.
     pub began_ms: u64,
-    /// The time of the answer.
+    /// The time of the response.
     pub ended_ms: Option<u64>,
     /// The number of times that the event was in a sandbox.
     pub runs: u32,
-    /// The end of the invocation.
+    /// The outcome of the invocation.
     pub ending: Option<Ending>,
 }
 
@@ -71,8 +71,8 @@ pub struct EventSent {
     pub function: Key,
     /// The time of the request.
     pub sent_ms: u64,
-    /// The time at which the client got the answer that the event is accepted. `None`: the event
-    /// was not accepted, or the client got no answer.
+    /// The time at which the client got the response that accepted the event. `None`: the event was
+    /// not accepted, or the client got no response.
     pub accepted_ms: Option<u64>,
     /// The number of times that the event was in a sandbox.
     pub runs: u32,
@@ -89,20 +89,20 @@ pub struct Written {
     pub also: Option<u64>,
     /// The time of the request.
     pub began_ms: u64,
-    /// The time at which the write was known to be done. `None`: perhaps the write was not done.
+    /// The time at which the write was acknowledged. `None`: perhaps the write was not applied.
     pub acked_ms: Option<u64>,
 }
 
-/// An update of a parameter that was answered.
+/// An acknowledged update of a parameter.
 #[derive(Clone, Copy, Debug)]
 pub struct Update {
     /// The number of the update, which is also the parameter's new value.
     pub number: u64,
-    /// The version that the update made.
+    /// The version that the update created.
     pub version: u64,
 }
 
-/// The place of a message in the order of its group.
+/// The position of a message in the order of its group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Place {
     /// The queue.
@@ -116,16 +116,16 @@ pub struct Place {
 /// A message of a queue.
 #[derive(Debug, Default)]
 pub struct Queued {
-    /// Whether its sender got the answer that the queue has it.
+    /// Whether its sender got the response that the queue accepted it.
     pub is_accepted: bool,
-    /// The times of the request and of the answer, for each time that it was received. The keys are
-    /// the queue's ids: a sender without an answer may have sent it twice.
+    /// The times of the request and of the response, for each time that it was received. The keys
+    /// are the queue's ids: a sender without a response may have sent it twice.
     pub received: BTreeMap<String, Vec<(u64, u64)>>,
-    /// Whether a consumer has asked for its deletion.
+    /// Whether a consumer has requested its deletion.
     pub is_deleted: bool,
 }
 
-/// All that was seen in the run.
+/// Everything that was observed in the run.
 #[derive(Debug, Default)]
 pub struct Seen {
     /// Events in sandboxes now, by number.
@@ -135,8 +135,8 @@ pub struct Seen {
     pub invocations: BTreeMap<u64, Invocation>,
     /// Event invocations by nonce.
     pub events: BTreeMap<u64, EventSent>,
-    /// Reserved limits that were written, in the order of the requests. The first is the limit from
-    /// the beginning.
+    /// Reserved limits that were written, in the order of the requests. The first is the initial
+    /// limit.
     pub limits: BTreeMap<Key, Vec<Written>>,
     /// Values that were written, in the order of the requests.
     pub values: BTreeMap<Key, Vec<Written>>,
@@ -148,19 +148,19 @@ pub struct Seen {
     pub updates: BTreeMap<String, Vec<Update>>,
     /// Messages of queues.
     pub queued: BTreeMap<Place, Queued>,
-    /// The broken promises.
+    /// The invariant violations.
     pub broken: Broken,
     trace: Trace,
 }
 
-/// The numbers that the run gives away.
+/// The counters from which the run allocates numbers.
 #[derive(Debug, Default)]
 struct Numbers {
     next: u64,
     moments: u64,
 }
 
-/// The broken promises.
+/// The invariant violations.
 #[derive(Debug, Default)]
 pub struct Broken {
     /// One line for each.
@@ -203,13 +203,13 @@ impl Ledger {
         self.seen.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Notes the panic of a task.
+    /// Records the panic of a task.
     pub fn panicked(&self, detail: &str) {
         let mut panics = self.panics.lock().unwrap_or_else(PoisonError::into_inner);
         panics.push(detail.to_owned());
     }
 
-    /// Reports the panics as broken promises.
+    /// Reports the panics as invariant violations.
     pub fn report_panics(&self, at_ms: u64) {
         let panics =
             std::mem::take(&mut *self.panics.lock().unwrap_or_else(PoisonError::into_inner));
@@ -249,14 +249,14 @@ impl Seen {
         }
     }
 
-    /// Returns the next place in the order of the clients' requests and answers. All clients are on
-    /// one host, so the order is exact.
+    /// Returns the next position in the order of the clients' requests and responses. All clients
+    /// are on one host, so the order is exact.
     pub fn moment(&mut self) -> u64 {
         self.numbers.moments += 1;
         self.numbers.moments
     }
 
-    /// Reports a broken promise. The same `promise` is reported once.
+    /// Reports an invariant violation. The same `promise` is reported once.
     pub fn violate(&mut self, promise: &str, at_ms: u64, detail: &str) {
         if self.broken.reported.insert(promise.to_owned()) {
             self.broken
@@ -266,7 +266,7 @@ impl Seen {
         }
     }
 
-    /// Notes that an event enters a sandbox. The returned number is for [`Seen::leave`].
+    /// Records that an event enters a sandbox. The returned number is for [`Seen::leave`].
     pub fn enter(&mut self, running: Running) -> u64 {
         self.numbers.next += 1;
         let key = running.function.clone();
@@ -277,7 +277,7 @@ impl Seen {
         self.numbers.next
     }
 
-    /// Notes that the event has left the sandbox, in any way.
+    /// Records that the event has left the sandbox, in any way.
     pub fn leave(&mut self, number: u64) {
         self.running.remove(&number);
     }

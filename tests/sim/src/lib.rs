@@ -1,10 +1,10 @@
 //! A whole cluster in one thread. Real controllers, workers and gateways run on a simulated
-//! network, simulated disks and clocks and fake sandboxes. One seed gives the faults and the load.
-//! The promises of the cluster are checked after every step. `README.md` says how to use the
+//! network, simulated disks and clocks and fake sandboxes. One seed determines the faults and the
+//! load. The cluster's invariants are checked after every step. `README.md` says how to use the
 //! simulation.
 //!
-//! The crate also has two parts for any test: a checker of linearizability ([`linear`]) and the
-//! meaning of calls to a function's metadata ([`history`]).
+//! The crate also has two parts for any test: a linearizability checker ([`linear`]) and the
+//! semantics of calls to a function's metadata ([`history`]).
 
 pub mod chance;
 #[cfg(tokio_unstable)]

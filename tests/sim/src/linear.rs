@@ -1,7 +1,7 @@
-//! The check whether a history of calls is linearizable. Each call takes effect at one moment
-//! between its request and its answer. The check looks for one order of these moments in which
-//! every answer is right. The method is of Wing and Gong (1993), with Lowe's memory of the tried
-//! orders (2017). Calls without an answer may have taken effect at any later time, or never.
+//! Checks whether a history of calls is linearizable. Each call takes effect at one moment between
+//! its request and its response. The check searches for an order of these moments in which every
+//! response is correct. The method is Wing and Gong's (1993), with Lowe's memoization of tried
+//! orders (2017). Calls without a response may have taken effect at any later time, or never.
 
 use std::collections::BTreeSet;
 
@@ -9,17 +9,17 @@ use std::collections::BTreeSet;
 pub trait Model {
     /// The state.
     type State: Clone + Ord;
-    /// A call and its answer.
+    /// A call and its response.
     type Call;
 
     /// Returns the state before any call.
     fn initial(&self) -> Self::State;
 
-    /// Returns the possible states after the call, given its answer. None: the answer is wrong in
-    /// this state.
+    /// Returns the possible states after the call, given its response. None: the response is wrong
+    /// in this state.
     fn step(&self, state: &Self::State, call: &Self::Call) -> Vec<Self::State>;
 
-    /// Whether the call, given its answer, changes no state.
+    /// Whether the call, given its response, changes no state.
     fn only_reads(&self, call: &Self::Call) -> bool;
 }
 
@@ -28,9 +28,9 @@ pub trait Model {
 pub struct Timed<C> {
     /// The time of the request.
     pub began: u64,
-    /// The time of the answer. `None`: there was no answer.
+    /// The time of the response. `None`: there was no response.
     pub ended: Option<u64>,
-    /// The call and its answer.
+    /// The call and its response.
     pub call: C,
 }
 
@@ -42,26 +42,26 @@ const LIMIT: usize = 400_000;
 pub enum Verdict {
     /// An order exists.
     Linearizable,
-    /// No order exists. The longest order has `ordered` answered calls, and then the calls in
+    /// No order exists. The longest order has `ordered` completed calls, and then the calls in
     /// `stuck` (by index) fit nowhere.
     Violated {
-        /// The number of answered calls that were put in order.
+        /// The number of completed calls that were ordered.
         ordered: usize,
-        /// The answered calls that could have come next, but all had wrong answers.
+        /// The completed calls that could have come next, but all had wrong responses.
         stuck: Vec<usize>,
     },
-    /// The search was given up.
+    /// The search gave up.
     Undecided,
 }
 
-/// The calls in the order, as a set of bits, and the state after them.
+/// The calls ordered so far, as a bit set, and the state after them.
 type Configuration<S> = (Vec<u64>, S);
 
 fn contains(set: &[u64], index: usize) -> bool {
     set[index / 64] & (1 << (index % 64)) != 0
 }
 
-/// Looks for an order.
+/// Searches for an order.
 pub fn check<M: Model>(model: &M, history: &[Timed<M::Call>]) -> Verdict {
     let words = history.len().div_ceil(64);
     let answered = history.iter().filter(|c| c.ended.is_some()).count();
@@ -76,7 +76,7 @@ pub fn check<M: Model>(model: &M, history: &[Timed<M::Call>]) -> Verdict {
             return Verdict::Undecided;
         }
         let left = |i: &usize| !contains(&set, *i);
-        // A call that was answered before another call was sent comes first.
+        // A call that completed before another call was sent comes first.
         let first_answer = (0..history.len())
             .filter(left)
             .filter_map(|i| history[i].ended)
@@ -91,20 +91,20 @@ pub fn check<M: Model>(model: &M, history: &[Timed<M::Call>]) -> Verdict {
             let known = candidates.iter().filter(|i| history[**i].ended.is_some());
             stuck = known.copied().collect();
         }
-        // A read that is right here may come now: an order that has the read later is as good with
-        // the read here.
+        // A read that is correct here can be placed now: any order that has the read later also
+        // works with the read here.
         let is_free = |i: &&usize| {
             let call = &history[**i].call;
             model.only_reads(call) && model.step(&state, call) == [state.clone()]
         };
         let free = candidates.iter().find(is_free).map(std::slice::from_ref);
-        // The stack is popped from its end. The earliest answered calls are the likeliest, so they
+        // The stack is popped from its end. The earliest completed calls are the likeliest, so they
         // come last.
         for index in free.unwrap_or(&candidates).iter().rev() {
             let is_answered = history[*index].ended.is_some();
             for next in model.step(&state, &history[*index].call) {
                 if !is_answered && next == state {
-                    // A call that was never carried out gives the same.
+                    // This is equivalent to the call never being applied.
                     continue;
                 }
                 let mut with = set.clone();
@@ -222,7 +222,7 @@ mod tests {
         assert!(matches!(verdict(&twice), Verdict::Violated { .. }));
     }
 
-    /// A write of the present value changes nothing at its place, but may be needed later.
+    /// A write of the current value changes nothing at its position, but may be needed later.
     #[test]
     fn a_write_of_what_is_there_is_no_read() {
         use Call::{Read, Write};
@@ -235,7 +235,7 @@ mod tests {
         assert_eq!(verdict(&calls), Verdict::Linearizable);
     }
 
-    /// All answers are right except the last one. The check must rule out every other order.
+    /// All responses are correct except the last one. The check must rule out every other order.
     #[test]
     fn reads_beside_writes_of_unknown_outcome_are_decided() {
         use Call::{Read, Write};

@@ -1,5 +1,5 @@
-//! The mutation check. For each rule, it runs seeds with that rule broken until a promise is
-//! broken.
+//! The mutation check. For each rule, it runs seeds with that rule broken until an invariant is
+//! violated.
 
 use std::process::ExitCode;
 use std::sync::{Mutex, PoisonError};
@@ -8,8 +8,8 @@ use hearth_core::planted::Bug;
 
 use super::side_by_side;
 
-/// The bugs that the simulation of permits finds (`crates/core/tests/permits_planted.rs`). That simulation
-/// is a hundred times as fast, so these bugs are looked for here only when named.
+/// The bugs that the simulation of permits finds (`crates/core/tests/permits_planted.rs`). That
+/// simulation is a hundred times as fast, so these bugs are searched for here only when named.
 const OF_PERMITS: [Bug; 9] = [
     Bug::StaleGrantAccepted,
     Bug::ShrinkBaseIgnored,
@@ -27,7 +27,7 @@ pub(super) fn bug_named(name: &str) -> Option<Bug> {
     Bug::ALL.into_iter().find(|bug| format!("{bug:?}") == name)
 }
 
-/// The first broken promise of a bug, and the number of runs until then.
+/// The first invariant violation that a bug caused, and the number of runs until then.
 struct Found {
     seed: u64,
     promise: String,
@@ -44,8 +44,8 @@ fn promise_of(text: &str) -> String {
     promise.or(rest).unwrap_or("?").to_owned()
 }
 
-/// Looks for the named bugs, or for all bugs that are not of permits alone, in at most `most` seeds
-/// each. Prints the table of the README.
+/// Searches for the named bugs, or for all bugs that do not only concern permits, in at most `most`
+/// seeds each. Prints the table of the README.
 pub(super) fn run(most: u64, jobs: u64, only: &[&str]) -> ExitCode {
     let seeds: Vec<u64> = (1..=most).collect();
     let mut missed = 0;

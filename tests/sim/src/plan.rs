@@ -26,39 +26,39 @@ pub struct FunctionPlan {
     /// The time until a sandbox of the function is ready, in milliseconds.
     pub init_ms: u64,
     /// Whether the function is invoked through [`ALIAS`]. Clients move the alias from version to
-    /// version, and have its sandboxes kept (provisioned concurrency).
+    /// version, and keep its sandboxes warm (provisioned concurrency).
     pub is_aliased: bool,
     /// Whether the alias points to two versions with weights. Sandboxes of such an alias cannot be
-    /// kept.
+    /// provisioned.
     pub is_weighted: bool,
 }
 
 /// The kind of a fault.
 #[derive(Clone, Debug)]
 pub enum FaultKind {
-    /// A host loses its power and comes back at the end.
+    /// A host loses power and comes back at the end.
     Crash(String),
-    /// Several hosts lose their power at the same moment.
+    /// Several hosts lose power at the same moment.
     PowerCut(Vec<String>),
-    /// The leader loses its power.
+    /// The leader loses power.
     CrashLeader,
-    /// The leader and the other controllers are cut off from each other. With `one_way`, only the
-    /// messages from the leader are lost.
+    /// The leader and the other controllers are partitioned from each other. With `one_way`, only
+    /// the messages from the leader are lost.
     CutLeader {
-        /// Whether only one direction is cut, so that answers still come back.
+        /// Whether only one direction is cut, so that responses still come back.
         one_way: bool,
         /// Whether half of the workers are on the side of the other controllers. Then the new
         /// leader can give these workers the permits that the other workers still use.
         splits_workers: bool,
     },
-    /// Two groups are cut off from each other. With `one_way`, only the messages from the first
+    /// Two groups are partitioned from each other. With `one_way`, only the messages from the first
     /// group are lost.
     Cut {
         /// The first group.
         from: Vec<String>,
         /// The second group.
         to: Vec<String>,
-        /// Whether only one direction is cut, so that answers still come back.
+        /// Whether only one direction is cut, so that responses still come back.
         one_way: bool,
     },
     /// The messages between two hosts are held back, and arrive late, at the end of the fault.
@@ -72,10 +72,10 @@ pub enum FaultKind {
     ClockStep(String, i64),
 }
 
-/// A fault and its time. Times count from the begin of the faults, in milliseconds.
+/// A fault and its time. Times count from the start of the faults, in milliseconds.
 #[derive(Clone, Debug)]
 pub struct Fault {
-    /// The begin of the fault.
+    /// The start of the fault.
     pub at_ms: u64,
     /// The duration of the fault.
     pub for_ms: u64,
@@ -96,11 +96,11 @@ pub struct Plan {
     pub log: LogPlan,
     /// The calls of the clients.
     pub load: Load,
-    /// Whether the faults are a storm over the controllers, and not of all kinds.
+    /// Whether the faults are a storm of controller crashes, rather than a mix of all kinds.
     pub is_storm: bool,
-    /// The time in which faults may begin, in milliseconds.
+    /// The time in which faults may start, in milliseconds.
     pub faulty_ms: u64,
-    /// The time for which the load goes on after the faults, in milliseconds.
+    /// The time for which the load continues after the faults, in milliseconds.
     pub healed_ms: u64,
     /// The faults.
     pub faults: Vec<Fault>,
@@ -125,9 +125,9 @@ pub struct Size {
 pub struct Timing {
     /// The step of the simulation.
     pub tick_ms: u64,
-    /// The longest time that a message takes.
+    /// The maximum message latency.
     pub latency_ms: u64,
-    /// The longest sync of a controller's log.
+    /// The maximum duration of a sync of a controller's log.
     pub sync_ms: u64,
     /// A worker's lease.
     pub lease_ms: u64,
@@ -153,7 +153,7 @@ pub struct Load {
     pub functions: Vec<FunctionPlan>,
     /// The mean pause between invocations, in milliseconds.
     pub invoke_pause_ms: u64,
-    /// The longest work of an event, in milliseconds.
+    /// The maximum work time of an event, in milliseconds.
     pub work_ms: u64,
     /// The number of bursts of an unreserved function. Each burst has more concurrent events than
     /// the account may have.
@@ -162,7 +162,7 @@ pub struct Load {
     pub metadata_pause_ms: u64,
     /// Whether clients send event invocations too.
     pub has_events: bool,
-    /// Whether there are queues. The faults move no clocks then.
+    /// Whether there are queues. If so, the faults do not move clocks.
     pub has_queues: bool,
 }
 
@@ -172,7 +172,7 @@ fn signed(chance: &mut Chance, most: u64) -> i64 {
 }
 
 impl Plan {
-    /// Draws the plan of a seed.
+    /// Generates the plan for a seed.
     #[must_use]
     pub fn of(seed: u64) -> Self {
         let mut chance = Chance::new(seed.wrapping_mul(0x2545_F491_4F6C_DD1D) ^ 0x5EED);
@@ -213,9 +213,9 @@ impl Plan {
             },
             is_storm: chance.percent(30),
             faulty_ms: chance.between(12_000, 22_000),
-            // One run in four goes on until every node must have caught up, and for some time after
-            // that, which is checked. The result hardly depends on the faults before, and this part
-            // takes a third of the time.
+            // One run in four continues until every node must have caught up, and for some time
+            // after that, which is checked. The result hardly depends on the faults before, and
+            // this part takes a third of the time.
             healed_ms: if seed.is_multiple_of(4) { 8_000 } else { 2_000 },
             faults: Vec::new(),
             clocks: Vec::new(),
@@ -295,8 +295,8 @@ impl Plan {
             };
             let kind = self.draw_fault(chance, &hosts);
             if matches!(kind, FaultKind::CutLeader { .. }) && chance.percent(60) {
-                // The cut is long enough for the new leader to give away the permits of workers
-                // that still reach the old leader.
+                // The partition is long enough for the new leader to reassign the permits of
+                // workers that still reach the old leader.
                 for_ms = chance.between(6_000, 14_000);
             }
             faults.push(Fault {
@@ -309,7 +309,7 @@ impl Plan {
         faults
     }
 
-    /// Cuts off the leader with half of the workers until the end, without another fault. The new
+    /// Partitions the leader with half of the workers until the end, without another fault. The new
     /// leader gives the permits of these workers to the others, as soon as it may.
     fn two_leaders(&self, chance: &mut Chance) -> Vec<Fault> {
         vec![Fault {
@@ -322,8 +322,8 @@ impl Plan {
         }]
     }
 
-    /// Draws a storm: controllers lose their power again and again. They are back before a new
-    /// leader is elected, or a little later.
+    /// Generates a storm: controllers lose power repeatedly. They are back before a new leader is
+    /// elected, or a little later.
     fn draw_storm(&self, chance: &mut Chance) -> Vec<Fault> {
         let controllers = Self::names('c', self.size.controllers);
         let mut faults = Vec::new();
@@ -378,7 +378,7 @@ impl Plan {
                 FaultKind::Cut { from, to, one_way }
             }
             5 => {
-                // One worker is cut off from the controllers, and goes on serving gateways.
+                // One worker is partitioned from the controllers, and continues serving gateways.
                 let mut from = vec![chance.pick(&workers).clone()];
                 let mut to = controllers;
                 if chance.percent(50) {
@@ -394,7 +394,7 @@ impl Plan {
                 FaultKind::Cut { from, to, one_way }
             }
             7 => {
-                // One controller, perhaps the leader, is cut off, with or without workers.
+                // One controller, perhaps the leader, is partitioned, with or without workers.
                 let one = chance.pick(&controllers).clone();
                 let (near, far) = everyone()
                     .filter(|h| *h != one)

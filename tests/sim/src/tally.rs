@@ -1,7 +1,7 @@
-//! The sums over many runs.
+//! Totals over many runs.
 
-/// The highest share of undecided histories, in percent. With more of them, broken promises could
-/// pass unseen.
+/// The maximum share of undecided histories, in percent. With more of them, violations could go
+/// unnoticed.
 const UNDECIDED_PERCENT_MAX: u64 = 1;
 
 /// The number of histories in the runs, and the number of undecided ones.
@@ -9,7 +9,7 @@ const UNDECIDED_PERCENT_MAX: u64 = 1;
 pub struct Histories {
     /// All histories.
     pub all: u64,
-    /// The histories that the check gave up.
+    /// The histories that the check gave up on.
     pub undecided: u64,
 }
 

@@ -1,5 +1,5 @@
-//! The helper processes of sandboxes as a program of its own, for the tests of the drivers: `hearth __spawner` and
-//! `hearth __oci-shim` run the same code.
+//! The sandbox helper processes as a standalone program, for the driver tests. `hearth __spawner`
+//! and `hearth __oci-shim` run the same code.
 
 fn main() -> std::process::ExitCode {
     if std::env::args()

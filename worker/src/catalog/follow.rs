@@ -1,4 +1,4 @@
-//! The task that follows the worker's functions at one controller. It changes to the next
+//! The task that subscribes to the worker's functions at one controller. It fails over to the next
 //! controller when that one is silent or lacks data.
 
 use std::time::Duration;
@@ -21,22 +21,21 @@ use crate::controllers::Controllers;
 /// second.
 const SILENCE: Duration = Duration::from_secs(4);
 
-/// The longest and the shortest pause before the next controller is asked.
+/// The maximum and minimum backoff before the next controller is tried.
 const BACKOFF_MAX: Duration = Duration::from_secs(2);
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
 
 /// The largest accepted update in bytes, which has room for many function documents.
 const UPDATE_MAX_BYTES: usize = 64 << 20;
-/// The most functions in one request, which is some hundred kilobytes.
+/// The maximum number of functions in one request, which is a few hundred kilobytes.
 const REQUEST_MAX: usize = 2_048;
-/// The shortest time for which a controller is followed, before the worker looks for one with newer
-/// data.
+/// The minimum time that the worker follows a controller before it looks for one with newer data.
 const TRIED_MS: u64 = 5_000;
-/// The most requests that wait for a controller.
+/// The maximum number of requests queued for a controller.
 const REQUESTS: usize = 16;
 
-/// Keeps the catalog current until the token is cancelled. While no controller answers, the catalog
-/// stays as it is.
+/// Keeps the catalog current until the token is cancelled. While no controller responds, the
+/// catalog stays as it is.
 pub(crate) async fn run(
     catalog: Catalog,
     controllers: Controllers,
@@ -180,7 +179,7 @@ impl Catalog {
         let mut leave = std::mem::take(&mut state.to_leave);
         let mut follow = std::mem::take(&mut state.to_follow);
         // A function may have been added and removed in the meantime, or the other way round. The
-        // request has only its present state.
+        // request has only its current state.
         leave.retain(|key| !state.functions.contains_key(key));
         follow.retain(|key| state.functions.contains_key(key));
         let leaving = leave.chunks(REQUEST_MAX).map(|chunk| pb::FollowRequest {

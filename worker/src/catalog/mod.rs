@@ -2,7 +2,7 @@
 //! its versions and their permit pools.
 //!
 //! The worker follows them at a controller ([`follow`]), and keeps the last known state while no
-//! controller answers. Other functions and their environments are not on this worker. The rules
+//! controller responds. Other functions and their environments are not on this worker. The rules
 //! about versions are in `hearth_core::function`. Nothing here decides whether a version may run.
 
 mod follow;
@@ -29,16 +29,16 @@ pub(crate) use follow::run as follow;
 use requested::Requested;
 pub(crate) use roles::RoleCredentials;
 
-/// The number of functions to keep, with documents of some kilobytes each. Above it, functions
-/// without running sandboxes are dropped, the longest unused first.
+/// The number of functions to keep, with documents of a few kilobytes each. Above it, functions
+/// without running sandboxes are dropped, least recently used first.
 const FUNCTIONS_MAX: usize = 8_192;
-/// The most functions that are followed. Above it no new function is followed until others are
+/// The maximum number of followed functions. Above it no new function is followed until others are
 /// dropped.
 const FOLLOWED_MAX: usize = 2 * FUNCTIONS_MAX;
 /// The time after which a function that does not exist is no longer followed, in milliseconds.
 const ABSENT_MS: u64 = 60_000;
-/// The longest wait for a document from a controller that answers. After that, the controller does
-/// not have the document yet, and another controller is asked.
+/// The maximum wait for a document from a responsive controller. After that, the controller is
+/// assumed not to have the document yet, and another one is queried.
 const BEHIND: Duration = Duration::from_millis(400);
 
 /// A version that can run here.
@@ -47,7 +47,7 @@ pub(crate) struct Runnable {
     pub(crate) version: Arc<FunctionVersion>,
     /// The permit pools that its invocations use.
     pub(crate) pools: Pools,
-    /// The requests in its function's tags.
+    /// The sandbox settings requested in its function's tags.
     pub(crate) requested: Requested,
     /// Whether each tenant has its own sandboxes.
     isolates_tenants: bool,
@@ -63,7 +63,7 @@ impl Runnable {
 
 type FunctionKey = (AccountId, FunctionName);
 
-/// A clonable handle of the catalog.
+/// A cloneable handle to the catalog.
 #[derive(Debug, Clone)]
 pub(crate) struct Catalog {
     state: Arc<RwLock<State>>,
@@ -88,8 +88,8 @@ struct State {
 /// A function that is followed.
 #[derive(Debug, Default)]
 struct Known {
-    /// The keys of its present versions, and in `before` those of the versions before them.
-    /// Gateways may still request the latter.
+    /// The keys of its current versions. `before` has the keys of the previous generation, which
+    /// gateways may still request.
     now: Vec<VersionKey>,
     before: Vec<VersionKey>,
     /// The SHA-256 of its document. Empty until a document has arrived.
@@ -98,7 +98,7 @@ struct Known {
     last_change: u64,
     /// The time of the last request for it.
     wanted_at: MonotonicMs,
-    /// Whether a controller has sent its state, or has said that it does not exist.
+    /// Whether a controller has sent its state, or has reported that it does not exist.
     is_answered: bool,
     /// The credentials of its roles, by their ARNs.
     roles: BTreeMap<String, Arc<RoleCredentials>>,
@@ -130,8 +130,8 @@ impl Catalog {
         state.runnable.get(&*key.without_tenant()).cloned()
     }
 
-    /// Returns the version of a pool of provisioned concurrency. An unknown function is followed
-    /// from now on, and is soon known.
+    /// Returns the version of a provisioned concurrency pool. An unknown function is followed from
+    /// now on, and arrives soon.
     pub(crate) fn find_provisioned(&self, pool: &PoolKey) -> Option<(VersionKey, Arc<Runnable>)> {
         let name = (pool.account.clone(), pool.function.clone()?);
         let version = Version::Number(pool.provisioned?);
@@ -152,7 +152,7 @@ impl Catalog {
         state.runnable.contains_key(&*key.without_tenant())
     }
 
-    /// Whether a version is one of its function's present versions.
+    /// Whether a version is one of its function's current versions.
     pub(crate) fn is_current(&self, key: &VersionKey) -> bool {
         let state = self.state.read().unwrap_or_else(PoisonError::into_inner);
         let known = state.functions.get(&function_of(key));
@@ -190,7 +190,7 @@ impl Catalog {
         self.want(function_of(key));
         let waiting = async {
             loop {
-                // The listener must exist before the look-up, so that no signal is missed.
+                // The listener must exist before the lookup, so that no signal is missed.
                 let mut learned = std::pin::pin!(self.learned.notified());
                 learned.as_mut().enable();
                 if let Some(runnable) = self.find(key) {
@@ -249,7 +249,7 @@ impl Catalog {
         self.wanted.notify_one();
     }
 
-    /// Stores the present state of a function.
+    /// Stores the current state of a function.
     pub(crate) fn put(&self, function: &Function) {
         self.write().put(function);
         self.learned.notify_waiters();
@@ -293,7 +293,7 @@ impl State {
         }
     }
 
-    /// Notes that a controller with the log up to `index` does not know the function. This has no
+    /// Records that a controller with the log up to `index` does not know the function. This has no
     /// effect if the controller is behind.
     fn take_absence(&mut self, name: &FunctionKey, index: u64) {
         let Some(known) = self.functions.get_mut(name) else {

@@ -1,13 +1,13 @@
-//! The settings for sandboxes in a function's tags. AWS has no such settings, but every tool passes
-//! tags on unchanged.
+//! The sandbox settings in a function's tags. AWS has no such settings, but every tool forwards
+//! tags unchanged.
 
 use std::collections::BTreeMap;
 
 /// The tag that names the sandbox driver: `native`, or one of the worker's `[oci]` table.
 const SANDBOX_TAG: &str = "hearth:sandbox";
 
-/// The tag that selects the network. `isolated` means the loopback device alone, also where the
-/// worker gives others more. `default` means the worker's network.
+/// The tag that selects the network. `isolated` means loopback only, even if the worker gives other
+/// functions more access. `default` means the worker's network.
 const NETWORK_TAG: &str = "hearth:network";
 
 /// The settings for new sandboxes. Running sandboxes do not change.
@@ -17,7 +17,7 @@ pub(crate) struct Requested {
     pub(crate) driver: Option<String>,
     /// Whether the sandbox has no network but the loopback device.
     pub(crate) is_isolated: bool,
-    /// The error text for an invalid tag value, which the caller gets.
+    /// The error message for an invalid tag value, returned to the caller.
     pub(crate) mistake: Option<String>,
 }
 

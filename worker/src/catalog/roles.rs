@@ -17,11 +17,11 @@ pub(crate) struct RoleCredentials {
     pub(crate) access_key_id: String,
     pub(crate) secret_access_key: String,
     pub(crate) session_token: String,
-    /// The time of expiry, in milliseconds since 1970.
+    /// The expiry time, in milliseconds since the Unix epoch.
     pub(crate) expires_ms: u64,
     /// The token that proves the role to services outside the cluster. It may be empty.
     pub(crate) identity_token: String,
-    /// The file with the token, as sandboxes find it, once it is written.
+    /// The token file that sandboxes see, once it is written.
     pub(crate) file: OnceCell<TokenFile>,
 }
 

@@ -1,5 +1,4 @@
-//! The errors of packages and images, their AWS reason codes, and the text for the function's
-//! developer.
+//! Package and image errors, their AWS reason codes, and the messages for the function's developer.
 
 use std::io;
 use std::path::PathBuf;
@@ -11,7 +10,7 @@ use hearth_oci_registry::RegistryError;
 use super::image::LayerError;
 use super::unpack::UnpackError;
 
-/// The reason why there is no code.
+/// The reason why a function's code is unavailable.
 #[derive(Debug, thiserror::Error)]
 pub enum CodeError {
     /// No controller sent the code.
@@ -84,17 +83,17 @@ impl CodeError {
         }
     }
 
-    /// Returns the text for the function's developer: the problem and the remedy.
+    /// Returns the message for the function's developer: the problem and the remedy.
     pub(crate) fn user_message(&self) -> String {
         match self {
-            // The text of this error names the remedy. Its causes are for the operator.
+            // This error's message names the remedy. Its causes are for the operator.
             Self::Registry(error) if !matches!(error, RegistryError::Disk { .. }) => {
                 error.to_string()
             }
             Self::Image { source, .. } if source.is_image_fault() => source.to_string(),
             Self::Part(part) => part.user_message(),
-            // For an archive the second of two errors names the problem. For a disk, the paths are
-            // for the operator and the last cause is for the user.
+            // For an archive, the second of two errors names the problem. For a disk error, the
+            // paths are for the operator and the last cause is for the user.
             error => causes(error)
                 .last()
                 .map_or_else(String::new, ToString::to_string),

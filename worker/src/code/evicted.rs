@@ -1,4 +1,4 @@
-//! The removal of unused files: evicted trees, and the unfinished work of an earlier process.
+//! Removal of unused files: evicted trees, and temporary files left by an earlier process.
 
 use std::fs;
 use std::io;
@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 
 use tracing::warn;
 
-/// Removes trees. Each is first moved to its second path. So no later start takes the rest of a
-/// tree for a complete one after a crash.
+/// Removes trees. Each is first moved to its second path, so that a restart after a crash cannot
+/// mistake a partly removed tree for a complete one.
 pub(super) fn remove_all(trees: &[(PathBuf, PathBuf)]) {
     for (tree, grave) in trees {
         let removed = fs::rename(tree, grave).and_then(|()| fs::remove_dir_all(grave));
@@ -22,9 +22,9 @@ pub(super) fn remove(path: &Path) -> io::Result<()> {
     fs::remove_file(path).or_else(|_| fs::remove_dir_all(path))
 }
 
-/// Makes the directory for unfinished work, or empties it with `remove`. Files that cannot be
-/// removed stay, for example on a damaged disk. The returned number and all larger ones are not
-/// used in any name there.
+/// Creates the staging directory, or empties it with `remove`. Files that cannot be removed stay,
+/// for example on a damaged disk. The returned number and all larger ones are not used in any name
+/// there.
 pub(super) fn clear(making: &Path, remove: fn(&Path) -> io::Result<()>) -> io::Result<u64> {
     fs::create_dir_all(making)?;
     let mut next = 0;

@@ -1,5 +1,5 @@
 //! The transfer of packages from controllers and of images from registries. Each is verified while
-//! it is written. [`super`] unpacks and keeps them.
+//! it is written. [`super`] unpacks and caches them.
 
 use std::fs::File;
 use std::io::{self, Write as _};
@@ -27,10 +27,10 @@ const ROUNDS: u32 = 3;
 /// The pause between rounds.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// The longest wait for the next piece of a package.
+/// The maximum wait for the next chunk of a package.
 const CHUNK_DEADLINE: Duration = Duration::from_secs(10);
 
-/// The longest accepted piece in bytes.
+/// The maximum chunk size in bytes.
 const CHUNK_MAX_BYTES: usize = 1 << 20;
 
 /// The source of packages (the controllers) and of images (the registries).
@@ -52,7 +52,7 @@ impl PackageSource for FromControllers {
             }
             reasons.clear();
             // A controller has only its own copies, and not every controller has every package. So
-            // all are asked in turn, from a random one on.
+            // all are tried in turn, starting at a random one.
             for controller in self.controllers.in_random_order(&self.seams) {
                 match self.fetch_from(&controller, code, file).await {
                     Ok(()) => return Ok(()),

@@ -36,11 +36,12 @@ use evicted::remove_all;
 use size::Size;
 use unpack::UnpackLimits;
 
-/// The directory for unfinished work. Its old contents are removed at the start.
+/// The staging directory. Its old contents are removed at startup.
 const MAKING: &str = ".making";
 
-/// The number of archives in work at a time. The value is Hearth's own. It is large, so that a slow
-/// controller does not delay the other archives. Each archive is on the disk beside the cache.
+/// The number of archives processed concurrently. The limit is Hearth-specific. It is large, so
+/// that a slow controller does not delay the other archives. Each archive takes disk space in
+/// addition to the cache.
 const ARCHIVES_AT_A_TIME: usize = 32;
 
 /// Unpacked code at a path. It is not evicted while a reference to it exists.
@@ -50,7 +51,7 @@ pub(crate) struct CodeDir {
     pub(crate) path: PathBuf,
     /// The number of disk bytes that become free when the tree is removed.
     bytes: AtomicU64,
-    /// The number of bytes in its files, when it was made.
+    /// The number of bytes in its files, when it was created.
     content_bytes: u64,
     /// The trees with which it shares files. They stay as long as this tree does.
     _parts: Vec<Arc<Self>>,
@@ -84,24 +85,24 @@ pub(crate) struct CodeStore {
     source: Arc<dyn PackageSource>,
     metrics: WorkerMetrics,
     next: AtomicU64,
-    /// The places for archives in work, from the first byte to the finished tree.
+    /// Slots for archives in progress, from the first byte to the finished tree.
     archives: Semaphore,
-    /// The places for unpacking and merging archives, which needs CPU and disk.
+    /// Slots for unpacking and merging archives, which needs CPU and disk.
     unpacking_archives: Semaphore,
-    /// The places for unpacking images' layers.
+    /// Slots for unpacking image layers.
     unpacking: Semaphore,
-    /// The places for putting images together.
+    /// Slots for assembling images.
     assembling: Semaphore,
     state: Mutex<State>,
 }
 
 #[derive(Default)]
 struct State {
-    /// The finished trees by their keys. Every start of a sandbox takes this lock, so no disk
-    /// access happens under it. A tree gets its name before it is added here, and loses the name
-    /// after it is removed from here.
+    /// The finished trees by key. Every sandbox start takes this lock, so no disk access happens
+    /// under it. A tree is renamed into place before it is added here, and moved away after it is
+    /// removed from here.
     ready: HashMap<Digest, Entry>,
-    /// The work in progress, by the key of the work.
+    /// The builds in progress, by task key.
     making: HashMap<Digest, Making>,
     bytes: u64,
     /// The number of uses so far. The entry with the smallest value is the least recently used.
@@ -129,7 +130,7 @@ fn disk(path: &Path) -> impl FnOnce(io::Error) -> CodeError {
 }
 
 impl CodeStore {
-    /// Opens the cache. Uses the complete trees of earlier processes again. Must run inside a tokio
+    /// Opens the cache. Reuses the complete trees of earlier processes. Must run inside a tokio
     /// runtime.
     pub(crate) fn open(
         dir: PathBuf,
@@ -170,7 +171,7 @@ impl CodeStore {
             metrics,
             next: AtomicU64::new(next),
             archives: Semaphore::new(ARCHIVES_AT_A_TIME),
-            // There are at least two places, so that a large package does not delay all others.
+            // There are at least two slots, so that a large package does not delay all others.
             unpacking_archives: Semaphore::new(cpus.max(2)),
             unpacking: Semaphore::new(image::UNPACKED_AT_A_TIME),
             assembling: Semaphore::new(image::ASSEMBLED_AT_A_TIME),
@@ -211,10 +212,11 @@ impl CodeStore {
         self.ensure_with(digest, digest, merge).await.map(Some)
     }
 
-    /// Returns the tree with this name. Makes it now if necessary.
+    /// Returns the tree with this name. Builds it now if necessary.
     ///
-    /// Any number of callers share one run of the same `work`, which goes on without them. If
-    /// `make` can fail because of a caller's own input, `work` must depend on that input.
+    /// Any number of callers share one run of the same `work`, which continues if they are
+    /// cancelled. If `make` can fail because of a caller's own input, `work` must depend on that
+    /// input.
     async fn ensure_with(
         self: &Arc<Self>,
         digest: Digest,
@@ -258,7 +260,7 @@ impl CodeStore {
         result
     }
 
-    /// Moves a finished tree to its name. If another run finished the same tree first, that tree
+    /// Renames a finished tree into place. If another run finished the same tree first, that tree
     /// stays and is used.
     fn keep(
         &self,
@@ -267,7 +269,8 @@ impl CodeStore {
         mut dir: CodeDir,
     ) -> Result<Arc<CodeDir>, CodeError> {
         if rename_to_free(tree, &dir.path).is_err() {
-            // Either the last tree with this key is not removed yet, or another run was first.
+            // Either the previous tree with this key is not removed yet, or another run finished
+            // first.
             let number = self.next.fetch_add(1, Ordering::Relaxed);
             dir.path = dir.path.with_added_extension(number.to_string());
             fs::rename(tree, &dir.path).map_err(disk(&dir.path))?;
@@ -283,15 +286,15 @@ impl CodeStore {
         Ok(dir)
     }
 
-    /// Gives each unused tree a unique path in the directory for unfinished work, where it is
-    /// removed. The same key may be there more than once.
+    /// Gives each unused tree a unique path in the staging directory, where it is removed. The same
+    /// key may be there more than once.
     fn with_graves(&self, trees: Vec<PathBuf>) -> Vec<(PathBuf, PathBuf)> {
         let with_grave = |tree| (tree, self.new_file());
         trees.into_iter().map(with_grave).collect()
     }
 
-    /// Returns an unused path in the directory for unfinished work, outside all trees. The caller
-    /// must remove the file.
+    /// Returns an unused path in the staging directory, outside all trees. The caller must remove
+    /// the file.
     pub(crate) fn new_file(&self) -> PathBuf {
         let number = self.next.fetch_add(1, Ordering::Relaxed);
         self.dir.join(MAKING).join(format!("{number}.new"))
@@ -321,7 +324,7 @@ impl CodeStore {
         in_place(&self.unpacking_archives, digest, merge).await
     }
 
-    /// Notes that a tree has grown. The caller uses the tree, so it is not evicted.
+    /// Records that a tree has grown. The caller uses the tree, so it is not evicted.
     pub(crate) fn on_grown(&self, code: &CodeDir, bytes: u64) {
         let mut state = self.state();
         code.bytes.fetch_add(bytes, Ordering::Relaxed);
@@ -347,7 +350,7 @@ impl CodeStore {
         drop(state);
         if !evicted.is_empty() {
             let evicted = self.with_graves(evicted);
-            // The removal of large trees takes long.
+            // Removing large trees is slow.
             tokio::spawn(hearth_node::blocking::run(move || remove_all(&evicted)));
         }
     }
@@ -361,8 +364,8 @@ async fn place(places: &Semaphore, digest: Digest) -> Result<SemaphorePermit<'_>
     })
 }
 
-/// Runs work for CPU and disk in one of the `places`. A wait for a registry or a controller takes
-/// no such place. So a slow one does not delay the unpacking of other packages.
+/// Runs CPU- and disk-heavy work in one of the `places` slots. Waiting for a registry or a
+/// controller holds no slot, so a slow one does not delay the unpacking of other packages.
 async fn in_place(
     places: &Semaphore,
     digest: Digest,
@@ -391,7 +394,7 @@ impl CodeDir {
 
 impl State {
     /// Opens the images of an earlier process. Their layers must be in the cache already. Returns
-    /// the paths of useless images.
+    /// the paths of unusable images.
     fn reopen_images(&mut self, images: Vec<(Digest, PathBuf)>) -> Vec<PathBuf> {
         let mut useless = Vec::new();
         for (key, path) in images {
@@ -436,7 +439,8 @@ impl State {
     }
 }
 
-/// A package in work. Its files are removed in any case, except for the finished tree.
+/// The temporary files of a package being processed. All are removed in any case, except for the
+/// finished tree.
 struct Workplace {
     archive: PathBuf,
     tree: PathBuf,
@@ -491,7 +495,7 @@ impl Workplace {
 
 impl Drop for Workplace {
     fn drop(&mut self) {
-        // Either may be absent, because it was not made yet or was renamed.
+        // Either may be absent, because it was not created yet or was renamed.
         let _ = fs::remove_file(&self.archive);
         let _ = fs::remove_dir_all(&self.tree);
     }
@@ -504,8 +508,8 @@ fn rename_to_free(tree: &Path, name: &Path) -> nix::Result<()> {
     renameat2(AT_FDCWD, tree, AT_FDCWD, name, flags)
 }
 
-/// Returns the key and the number in a tree's name. Most names have no number, and the first
-/// releases know only those.
+/// Returns the key and the number in a tree's name. Most names have no number, and early releases
+/// support only those.
 fn key_and_number(name: &str) -> Option<(&str, u64)> {
     let (key, number) = name.split_once('.').unwrap_or((name, "0"));
     Some((key, number.parse().ok()?))

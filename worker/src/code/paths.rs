@@ -1,4 +1,4 @@
-//! The paths of an untrusted archive, in memory that does not depend on their length.
+//! A set of an untrusted archive's paths, whose memory use does not depend on their length.
 
 use std::collections::HashSet;
 use std::os::unix::ffi::OsStrExt;
@@ -8,7 +8,7 @@ use hearth_core::ids::Digest;
 use sha2::{Digest as _, Sha256};
 
 /// A set of clean paths, which have no `.`, `..` or doubled slashes. It stores whole digests,
-/// because a confusion of two paths could lead out of the tree.
+/// because a collision between two paths could lead out of the tree.
 #[derive(Debug, Default)]
 pub(crate) struct PathSet(HashSet<Digest>);
 

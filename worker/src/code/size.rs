@@ -1,4 +1,4 @@
-//! The disk use of a tree. The result is the same when the tree is made and after a restart.
+//! The disk usage of a tree. The result is the same when the tree is created and after a restart.
 
 use std::collections::HashMap;
 use std::fs::{self, Metadata};
@@ -20,12 +20,12 @@ pub(crate) struct Size {
 }
 
 impl Size {
-    /// Returns the size of a tree. A file counts once, even if it has several names.
+    /// Returns the size of a tree. A file counts once, even if it has several hard links.
     pub(crate) fn of(root: &Path) -> io::Result<Self> {
         Walk::over(root, |found, _| found == 1)
     }
 
-    /// Returns the size of a tree without the files that also have names elsewhere.
+    /// Returns the size of a tree without the files that also have hard links elsewhere.
     pub(crate) fn of_own(root: &Path) -> io::Result<Self> {
         Walk::over(root, |found, all| found == all)
     }
@@ -33,9 +33,10 @@ impl Size {
 
 struct Walk {
     size: Size,
-    /// The number of names found so far for each inode with several names.
+    /// The number of hard links found so far for each inode with several hard links.
     found: HashMap<u64, u64>,
-    /// Whether a file counts now, given the number of found names and of all names.
+    /// Whether to count a file now, given the number of its hard links found so far and their
+    /// total.
     counts: fn(u64, u64) -> bool,
 }
 

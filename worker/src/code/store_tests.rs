@@ -68,8 +68,8 @@ async fn least_recently_used_code_is_evicted_and_code_in_use_never() {
     assert_eq!(fixture.fetches(), 4, "the oldest unused one was evicted");
 }
 
-/// On this single thread, the removal from the disk begins when the test waits. Until then the disk
-/// seems to stall.
+/// On this single thread, removal from the disk starts only when the test awaits. Until then the
+/// disk appears stalled.
 #[tokio::test]
 async fn evicted_code_can_be_made_again_at_once() {
     let fixture = Fixture::new(&[package(1)]);
@@ -84,7 +84,7 @@ async fn evicted_code_can_be_made_again_at_once() {
     assert_eq!(fs::read(new.path.join("app.py")).unwrap(), [1; 1_000]);
 }
 
-/// The first releases know no other names, and an operator may go back to one.
+/// Early releases support no other names, and an operator may downgrade to one.
 #[tokio::test]
 async fn a_tree_is_named_by_its_key_alone_unless_that_name_is_taken() {
     let fixture = Fixture::new(&[package(1)]);
@@ -114,7 +114,7 @@ async fn a_start_takes_names_of_earlier_releases_and_one_tree_of_each() {
     let code = code_of(&package(1));
     let dir = fixture.dir.path().join("code");
     // The first name is from an earlier release. The second is from an evicted tree that still
-    // existed when the process ended.
+    // existed when the process exited.
     for name in [code.digest.to_string(), format!("{}.7", code.digest)] {
         fs::create_dir_all(dir.join(&name)).unwrap();
         fs::write(dir.join(&name).join("app.py"), "x = 1").unwrap();
@@ -128,8 +128,8 @@ async fn a_start_takes_names_of_earlier_releases_and_one_tree_of_each() {
     assert!(store.next.load(Ordering::SeqCst) > 7);
 }
 
-/// The places are closed, so a step that needs a place fails at once. The test then need not detect
-/// a wait.
+/// The semaphores are closed, so a step that needs a slot fails immediately. The test then need not
+/// detect a wait.
 #[tokio::test]
 async fn only_new_packages_wait_for_a_fetch_or_unpacking_place() {
     let packages = [package(1), package(2)];
@@ -166,7 +166,7 @@ async fn a_tree_that_cannot_be_read_is_fetched_again() {
     let fixture = Fixture::new(&[package(1)]);
     let code = code_of(&package(1));
     drop(fixture.open(1 << 20));
-    // This is no directory, and so no tree.
+    // This is not a directory, and so not a tree.
     let name = code.digest.to_string();
     let damaged = fixture.dir.path().join("code").join(name);
     fs::write(&damaged, "").unwrap();

@@ -1,10 +1,10 @@
-//! The unpacking of a deployment package from an untrusted archive. Other modules fetch archives
-//! and keep trees.
+//! Unpacks a deployment package from an untrusted archive. Other modules fetch archives and cache
+//! trees.
 //!
 //! The rules are:
 //! - Nothing is written outside the target, and no symbolic link is followed. Links may lead
 //!   anywhere, because only the sandbox will follow them.
-//! - The work is limited by the bytes really written and by the number of entries.
+//! - The work is limited by the bytes actually written and by the number of entries.
 //! - The worker owns the tree, and the function's user can read it.
 
 use std::fs::{self, File, OpenOptions};
@@ -19,32 +19,32 @@ use zip::{ExtraField, ZipArchive};
 
 use super::paths::PathSet;
 
-/// The longest target of a symbolic link in bytes, which is Linux' PATH_MAX without the NUL at the
-/// end.
+/// The maximum length of a symlink target in bytes, which is Linux' PATH_MAX without the trailing
+/// NUL.
 const LINK_TARGET_MAX: u64 = 4_095;
 
-/// The most bytes for the paths and targets of all symbolic links together. The value is Hearth's
-/// own, because they are in memory until everything else is unpacked.
+/// The maximum total size of the paths and targets of all symbolic links, in bytes. The limit is
+/// Hearth-specific: they stay in memory until everything else is unpacked.
 const LINKS_MAX_BYTES: usize = 16 * 1024 * 1024;
 
-/// The longest path of an entry in bytes. With the cache's own path before it, it stays below
+/// The maximum length of an entry path in bytes. Prefixed with the cache path, it stays below
 /// PATH_MAX.
 const PATH_MAX_BYTES: usize = 2_048;
 
-/// The longest part of a path in bytes, which is every Linux file system's NAME_MAX.
+/// The maximum length of a path component in bytes, which is every Linux file system's NAME_MAX.
 const NAME_MAX_BYTES: usize = 255;
 
-/// The most directories above an entry. The value is Hearth's own, because trees are walked by
-/// recursion, with a descriptor for each level.
+/// The maximum directory depth of an entry. The limit is Hearth-specific: trees are walked
+/// recursively, with a file descriptor for each level.
 const DEPTH_MAX: usize = 128;
 
 /// The limits for one archive.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct UnpackLimits {
-    /// The bytes of all files together.
+    /// The total size of all files in bytes.
     pub(crate) bytes: u64,
-    /// The number of entries of all kinds. The same number of directories can be made in addition
-    /// for the entries' paths.
+    /// The number of entries of all kinds. The same number of directories can be created in
+    /// addition for the entries' paths.
     pub(crate) entries: usize,
 }
 
@@ -68,7 +68,7 @@ pub enum UnpackError {
     Entry {
         /// The entry's name.
         name: String,
-        /// The broken rule.
+        /// The violated rule.
         rule: &'static str,
     },
     /// The archive has too many bytes.
@@ -101,7 +101,7 @@ struct Unpacker<'a> {
     written: u64,
     /// The paths under the root that are known to be real directories.
     directories: PathSet,
-    /// The symbolic links. They are made last, so that no file is ever written through one.
+    /// The symbolic links. They are created last, so that no file is ever written through one.
     links: Vec<(PathBuf, PathBuf)>,
     /// The number of bytes in `links`.
     link_bytes: usize,
@@ -141,9 +141,9 @@ pub(crate) fn unpack<R: Read + Seek>(
         } else {
             let executable = entry.unix_mode().is_some_and(|mode| mode & 0o111 != 0);
             let file = unpacker.file(&name, &path, executable, &mut entry)?;
-            // Python discards compiled code when the time of its source has changed.
+            // Python discards compiled code when the source's modification time has changed.
             if let Some(modified) = entry.extra_data_fields().find_map(modified) {
-                // A time that the file system cannot store is no reason to refuse the package.
+                // A timestamp that the file system cannot store is no reason to reject the package.
                 let _ = file.set_modified(modified);
             }
         }
@@ -155,8 +155,8 @@ fn archive_error(error: ZipError) -> UnpackError {
     UnpackError::Archive(error.to_string())
 }
 
-/// Returns the time of a file's last change, to the second. The standard time field of every entry
-/// has an unknown time zone and only even seconds.
+/// Returns a file's modification time, to the second. The standard time field of every entry has an
+/// unknown time zone and only even seconds.
 fn modified(field: &ExtraField) -> Option<SystemTime> {
     let ExtraField::ExtendedTimestamp(times) = field else {
         return None;
@@ -164,7 +164,7 @@ fn modified(field: &ExtraField) -> Option<SystemTime> {
     SystemTime::UNIX_EPOCH.checked_add(Duration::from_secs(times.mod_time()?.into()))
 }
 
-/// Returns the entry's path below the root. Absolute paths, `..` and NUL are refused, and empty
+/// Returns the entry's path below the root. Absolute paths, `..` and NUL are rejected, as are empty
 /// paths except for the root itself.
 fn clean_path(name: &str) -> Result<PathBuf, UnpackError> {
     let refuse = |rule| UnpackError::Entry {
@@ -205,7 +205,7 @@ impl Unpacker<'_> {
         move |source| UnpackError::Disk { path, source }
     }
 
-    /// Makes the directory and its parents. All of them are real directories afterwards.
+    /// Creates the directory and its parents. All of them are real directories afterwards.
     fn directory(&mut self, path: &Path) -> Result<(), UnpackError> {
         if path.as_os_str().is_empty() || self.directories.contains(path) {
             return Ok(());
@@ -309,7 +309,7 @@ impl Unpacker<'_> {
 
     fn make_links(&mut self) -> Result<(), UnpackError> {
         for (path, target) in std::mem::take(&mut self.links) {
-            // `directory` refuses a parent that is a link made a moment ago.
+            // `directory` rejects a parent that is a link created a moment ago.
             self.parent_of(&path)?;
             symlink(&target, self.root.join(&path)).map_err(|e| match e.kind() {
                 io::ErrorKind::AlreadyExists => UnpackError::Entry {

@@ -1,4 +1,4 @@
-//! Tests of `unpack` with archives of attackers and of ordinary users.
+//! Tests of `unpack` with malicious and ordinary archives.
 
 use std::io::Cursor;
 use std::os::unix::fs::MetadataExt;
@@ -70,8 +70,8 @@ fn entries_that_lead_out_are_refused_and_write_nothing_outside() {
         &[Item::File("../evil", 0o644, b"x")][..],
         &[Item::File("a/../../evil", 0o644, b"x")],
         &[Item::File("/evil", 0o644, b"x")],
-        // This is a link, then a file through the link. The link is made last and finds a directory
-        // there.
+        // This is a link, then a file through the link. The link is created last and finds a
+        // directory there.
         &[
             Item::Link("d", "elsewhere"),
             Item::File("d/evil", 0o644, b"x"),
@@ -115,7 +115,7 @@ fn the_package_is_open_to_the_functions_user_whatever_the_umask_was() {
     assert_eq!(mode & 0o777, 0o755);
 }
 
-/// Byte code that came with its source contains the source's time.
+/// Byte code that came with its source contains the source's modification time.
 #[test]
 fn files_keep_their_times() {
     let mut zip = ZipWriter::new(Cursor::new(Vec::new()));

@@ -1,11 +1,11 @@
 //! The addresses at which functions reach gateways. Each gateway that has a stream to this worker
-//! gives its own.
+//! advertises its own.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// The most gateways that one connection tries in turn.
+/// The maximum number of gateways that one connection tries in turn.
 const TRIES_MAX: usize = 3;
 
 /// The gateways with a stream to this worker.
@@ -20,11 +20,11 @@ struct Table {
     addresses: BTreeMap<u64, Arc<str>>,
     /// The number of the next stream.
     next: u64,
-    /// The number of connections so far. They take turns with the gateways.
+    /// The number of connections so far, for round-robin over the gateways.
     turn: usize,
 }
 
-/// The entry of one stream. The entry ends when this value is dropped.
+/// The registration of one stream, removed when this value is dropped.
 #[derive(Debug)]
 pub(crate) struct Listed {
     gateways: Arc<Gateways>,
@@ -68,11 +68,11 @@ impl Gateways {
     }
 }
 
-/// Returns the address at which this worker reaches the port that a gateway has for clients.
-/// `advertised` is the address that the gateway gives, `peer` the address from which its stream
-/// comes, and `own` the address of this worker.
+/// Returns the address at which this worker reaches a gateway's client port. `advertised` is the
+/// address that the gateway advertises, `peer` the source address of its stream, and `own` the
+/// address of this worker.
 ///
-/// A loopback address is that of a gateway only on the gateway's own host. On another host it may
+/// A loopback address refers to the gateway only on the gateway's own host. On another host it may
 /// be any service. A gateway on this host connects from loopback, or from the address to which it
 /// connects.
 pub(super) fn reachable(

@@ -1,9 +1,9 @@
 //! The AWS endpoint of functions: [`ENDPOINT_ADDRESS`] inside each sandbox. The worker relays the
-//! connections to a gateway's port for clients, byte by byte. So AWS's SDKs find the cluster
-//! without configuration, also where functions have no network.
+//! connections to a gateway's client port as raw bytes. So AWS's SDKs find the cluster without
+//! configuration, even where functions have no network.
 //!
 //! Programs may speak TLS to the endpoint, as custom resources of CDK do at [`HTTPS_ADDRESS`]. The
-//! worker takes the TLS off. Gateways get plain HTTP in any case (docs/internals/adr/0036).
+//! worker terminates TLS. Gateways always receive plain HTTP (docs/internals/adr/0036).
 //!
 //! - [`gateways`]: the addresses of the gateways;
 //! - [`relay`]: one connection.
@@ -29,31 +29,31 @@ use crate::sandbox::driver::{CERTIFICATE, ENDPOINT_ADDRESS, RuntimeApiListener, 
 use gateways::Gateways;
 pub(crate) use gateways::Listed;
 
-/// The most connections of one sandbox. The limit is ours. The SDK for JavaScript uses up to 50 for
-/// each client.
+/// The maximum number of connections per sandbox. The limit is Hearth-specific. The SDK for
+/// JavaScript uses up to 50 for each client.
 const SANDBOX_MAX: usize = 128;
 
-/// The most connections of all sandboxes. The limit is ours. A gateway has 10,000 places by
-/// default, which functions must not use up.
+/// The maximum number of connections across all sandboxes. The limit is Hearth-specific. A gateway
+/// has 10,000 connection slots by default, which functions must not use up.
 const WORKER_MAX: u64 = 2_048;
 
-/// The time after which a sandbox at its limit looks for a place again.
+/// The interval at which a sandbox at its limit checks for a free slot.
 const PLACE_PAUSE: Duration = Duration::from_millis(50);
 
 /// The time limit for one attempt to connect to a gateway.
 const CONNECT_LIMIT: Duration = Duration::from_secs(1);
 
-/// The time for which a connection waits for a gateway. A gateway that was killed is back in less.
+/// How long a connection waits for a gateway. A killed gateway restarts in less.
 const GATEWAY_WAIT: Duration = Duration::from_secs(5);
 
-/// The time for the first bytes of a connection. It equals the time that a gateway gives its
-/// clients for the head of a request.
+/// The timeout for the first bytes of a connection. It equals the gateway's timeout for a request
+/// head.
 const FIRST_LIMIT: Duration = Duration::from_secs(10);
 
 /// The first byte of a client that speaks TLS: the type of a handshake record (RFC 8446, 5.1).
 const TLS_HANDSHAKE: u8 = 22;
 
-/// The most bytes that are read before the protocol is known.
+/// The maximum number of bytes read before the protocol is known.
 const FIRST_BYTES: usize = 1 << 10;
 
 /// The pause before all gateways are tried again.
@@ -66,7 +66,7 @@ pub(crate) struct Endpoint {
     tls: Option<LoopbackTls>,
     /// The network of this host, without TLS between nodes.
     net: SharedNet,
-    /// The address that gateways have of this worker.
+    /// This worker's address as gateways know it.
     own: Option<IpAddr>,
     gateways: Arc<Gateways>,
     places: Arc<Semaphore>,
@@ -102,8 +102,8 @@ impl Endpoint {
         (self.tls.is_some() && self.url == EndpointUrl::Auto).then_some(CERTIFICATE)
     }
 
-    /// Notes a gateway that has opened a stream from `peer`. `advertised` is the address for
-    /// clients that the gateway gives. The gateway is forgotten when the result is dropped.
+    /// Registers a gateway that has opened a stream from `peer`. `advertised` is the client address
+    /// that the gateway advertises. The gateway is deregistered when the result is dropped.
     pub(crate) fn list(&self, advertised: &str, peer: Option<SocketAddr>) -> Option<Listed> {
         if self.url != EndpointUrl::Auto || advertised.is_empty() {
             return None;
@@ -119,8 +119,8 @@ impl Endpoint {
         Some(self.gateways.list(address))
     }
 
-    /// Relays the connections of one sandbox until its listener ends. Dropping the future ends the
-    /// connections.
+    /// Relays the connections of one sandbox until its listener closes. Dropping the future closes
+    /// the connections.
     pub(crate) async fn serve(self: Arc<Self>, mut listener: Box<dyn RuntimeApiListener>) {
         if self.url != EndpointUrl::Auto {
             // The listener is dropped, so connections are refused.
@@ -153,7 +153,7 @@ impl Endpoint {
         while connections.join_next().await.is_some() {}
     }
 
-    /// Relays one connection to a gateway. Takes TLS off if the client speaks it.
+    /// Relays one connection to a gateway. Terminates TLS if the client uses it.
     async fn pass(&self, mut inside: Box<dyn RuntimeApiStream>) -> io::Result<()> {
         let mut first = [0; FIRST_BYTES];
         let reading = tokio::time::timeout(FIRST_LIMIT, inside.read(&mut first));
@@ -191,7 +191,7 @@ impl Endpoint {
         }
     }
 
-    /// Connects to a gateway. Each connection begins with another one.
+    /// Connects to a gateway. Each connection starts with a different one.
     async fn connect(&self) -> Option<NetStream> {
         let connecting = async {
             loop {
@@ -210,14 +210,14 @@ impl Endpoint {
     }
 }
 
-/// Returns the most connections of a worker with this limit of open files. Each connection needs
-/// two of them, so all together need a quarter at most.
+/// Returns the worker's connection limit for this open file limit. Each connection needs two file
+/// descriptors, and all connections together use at most a quarter of them.
 pub(crate) fn connections_max(files: u64) -> u64 {
     (files / 8).clamp(1, WORKER_MAX)
 }
 
-/// Whether a sandbox with `own` connections may have one more. No sandbox has more than it leaves
-/// to the others.
+/// Whether a sandbox with `own` connections may open another. No sandbox holds more than it leaves
+/// free for the others.
 fn may_connect(own: usize, free: usize) -> bool {
     own < SANDBOX_MAX.min(free)
 }

@@ -1,5 +1,5 @@
-//! The relay of one connection between a sandbox and a gateway. It copies bytes both ways, within
-//! limits of time and memory, and knows no protocol.
+//! Relays one connection between a sandbox and a gateway. It copies bytes both ways, within time
+//! and memory limits, and is protocol-agnostic.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -9,20 +9,20 @@ use hearth_core::limits::TIMEOUT_MAX_S;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::sync::Notify;
 
-/// The bytes of one direction that are in the worker's memory. The kernel's buffers hold more.
+/// The bytes buffered in the worker for each direction. The kernel's buffers hold more.
 const BUFFER_BYTES: usize = 8 << 10;
 
-/// The time after which a silent connection ends. A gateway ends idle connections much sooner, so
-/// this is for gateways that vanished. A gateway is silent while a function that it invokes runs,
-/// which takes up to 30 minutes and the wait for a sandbox.
+/// The time after which a silent connection is closed. A gateway closes idle connections much
+/// sooner, so this is for gateways that vanished. A gateway is silent while a function that it
+/// invokes runs, which takes up to 30 minutes plus the wait for a sandbox.
 const IDLE_LIMIT: Duration = Duration::from_secs(TIMEOUT_MAX_S as u64 + 100);
 
-/// The time for which a side may accept no bytes. It equals the time that a gateway gives its
-/// clients. A frozen sandbox accepts none.
+/// How long a side may accept no bytes. It equals the gateway's timeout for its clients. A frozen
+/// sandbox accepts none.
 const STALL_LIMIT: Duration = Duration::from_secs(120);
 
-/// The time after which a silent connection ends if one side has closed its direction. A frozen
-/// sandbox never closes the other direction.
+/// The time after which a silent connection is closed if one side has closed its direction. A
+/// frozen sandbox never closes the other direction.
 const HALF_CLOSED_LIMIT: Duration = Duration::from_secs(10);
 
 /// The progress of both directions together.
@@ -55,7 +55,7 @@ impl Progress {
     }
 }
 
-/// Relays until both sides have closed the connection, or a time limit is over.
+/// Relays until both sides have closed the connection, or a timeout expires.
 pub(super) async fn relay(
     inside: impl AsyncRead + AsyncWrite + Unpin,
     gateway: impl AsyncRead + AsyncWrite + Unpin,
@@ -71,8 +71,8 @@ pub(super) async fn relay(
     }
 }
 
-/// Copies one direction to its end. The other direction goes on after an error, because a gateway
-/// may answer a request that it does not read to the end.
+/// Copies one direction until EOF. The other direction continues after an error, because a gateway
+/// may respond to a request without reading all of it.
 async fn pass(
     mut from: impl AsyncRead + Unpin,
     mut to: impl AsyncWrite + Unpin,
@@ -101,7 +101,7 @@ mod tests {
 
     use super::*;
 
-    /// Returns the ends of a function and of a gateway, and the relay between them.
+    /// Returns the function's end, the gateway's end, and the relay between them.
     fn connected() -> (DuplexStream, DuplexStream, JoinHandle<()>) {
         let (function, inside) = duplex(1_024);
         let (gateway, outside) = duplex(1_024);
@@ -129,7 +129,7 @@ mod tests {
         relaying.await.unwrap();
     }
 
-    /// A gateway that refuses a large body answers, and reads no more.
+    /// A gateway that rejects a large body responds and stops reading.
     #[tokio::test(start_paused = true)]
     async fn an_answer_arrives_though_the_request_is_not_read() {
         let (mut function, mut gateway, relaying) = connected();

@@ -23,7 +23,7 @@ fn served(url: EndpointUrl) -> (Arc<Endpoint>, FakeRuntimeApi) {
     (endpoint, inside)
 }
 
-/// A port that answers each connection with its first four bytes.
+/// A port that responds to each connection with its first four bytes.
 async fn gateway() -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let addr = listener.local_addr().unwrap();
@@ -50,7 +50,7 @@ async fn call(inside: &FakeRuntimeApi) -> String {
 async fn functions_reach_the_gateways_that_are_there() {
     let (endpoint, inside) = served(EndpointUrl::Auto);
     let peer = Some(SocketAddr::from(([127, 0, 0, 1], 1)));
-    // This gateway has just ended, and its stream is not yet found dead.
+    // This gateway has just exited, and its stream is not yet detected as dead.
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let ended = listener.local_addr().unwrap().to_string();
     drop(listener);
@@ -88,7 +88,7 @@ async fn nothing_is_relayed_where_the_operator_names_another_address() {
 #[test]
 fn no_sandbox_takes_the_places_of_others() {
     let (mut free, mut counts) = (usize::try_from(WORKER_MAX).unwrap(), Vec::new());
-    // Each sandbox takes what it can, one after the other.
+    // Each sandbox in turn opens as many connections as it can.
     for _ in 0..40 {
         let mut own = 0;
         while may_connect(own, free) {

@@ -1,4 +1,4 @@
-//! The reader of one gateway's frames. It assembles events, admits invocations, and passes on
+//! The reader of one gateway's frames. It assembles events, admits invocations, and forwards
 //! cancellations and requests for sandboxes.
 
 use std::collections::HashMap;
@@ -31,11 +31,12 @@ use crate::pool::invocation::{Invocation, Reply};
 use crate::pool::version::{Taken, VersionPool};
 use crate::pool::{Engine, give_back};
 
-/// The most starts of one gateway that wait at a time for the document of their function.
+/// The maximum number of start requests from one gateway that wait concurrently for their
+/// function's document.
 const LEARNING_MAX: usize = 1_024;
 
 /// The time that a start waits for the document. The gateway treats the start as lost after a
-/// second, and asks again.
+/// second, and retries.
 const DOCUMENT_LIMIT: Duration = Duration::from_millis(900);
 
 /// An admitted invocation with an event that is still arriving. It has a permit and a sandbox, so
@@ -57,15 +58,15 @@ struct Reader {
     outbox: Arc<Outbox>,
     terms: Arc<Terms>,
     assembling: HashMap<u64, Assembling>,
-    /// The places for starts that wait for their function's document.
+    /// Slots for starts that wait for their function's document.
     learning: Arc<Semaphore>,
     /// The address from which the gateway connects.
     peer: Option<SocketAddr>,
-    /// The gateway's entry among those that functions reach.
+    /// The gateway's registration with the functions' AWS endpoint.
     listed: Option<Listed>,
 }
 
-/// Reads until the gateway ends the stream.
+/// Reads until the gateway closes the stream.
 pub(super) async fn run(
     engine: Arc<Engine>,
     caller: &Extensions,
@@ -96,7 +97,7 @@ pub(super) async fn run(
     }
 }
 
-/// Whether the gateway's certificate matches the name that the gateway gives.
+/// Whether the gateway's certificate matches the name that the gateway claims.
 fn is_of(caller: &Extensions, frame: &pb::GatewayFrame) -> bool {
     let Some(Frame::Hello(hello)) = &frame.frame else {
         return true;
@@ -187,7 +188,7 @@ impl Reader {
 
     fn on_chunk(&mut self, chunk: pb::Chunk) {
         let is_late = chunk.last && !self.has_lease();
-        // Chunks of a refused or cancelled invocation may still arrive.
+        // Chunks of a rejected or cancelled invocation may still arrive.
         let Some(assembling) = self.assembling.get_mut(&chunk.id) else {
             return;
         };
@@ -262,8 +263,8 @@ impl Reader {
     fn on_cancel(&mut self, id: u64) {
         self.abandon(id);
         if !self.outbox.cancel(id) {
-            // The cancellation arrived after the answer was sent. The gateway gets a new report of
-            // the load.
+            // The cancellation arrived after the response was sent. The gateway gets a new load
+            // report.
             self.engine.shared.changes.next();
         }
     }
@@ -289,7 +290,7 @@ impl Reader {
         let (engine, outbox) = (Arc::clone(&self.engine), Arc::clone(&self.outbox));
         self.engine.work.tasks.spawn(async move {
             let _place = place;
-            // If the document does not arrive, the start is refused below.
+            // If the document does not arrive, the start is rejected below.
             let _ = engine.sources.catalog.wait_for(&key, DOCUMENT_LIMIT).await;
             begin_start(&engine, &outbox, &key, start);
         });

@@ -1,6 +1,6 @@
-//! The heartbeats to one gateway, and the lease that their answers grant. Without a lease the
-//! worker begins no invocation of that gateway, because the gateway may have given it to another
-//! worker. The rule is in `hearth_core::worker_health`.
+//! The heartbeats to one gateway, and the lease that their responses grant. Without a lease the
+//! worker starts no invocation of that gateway, because the gateway may have reassigned it to
+//! another worker. The rule is in `hearth_core::worker_health`.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -30,14 +30,14 @@ pub(super) async fn send(engine: &Engine, outbox: &Outbox, terms: &Terms) {
     }
 }
 
-/// The interval that one gateway wants, and the lease from its answers.
+/// The heartbeat interval that one gateway requests, and the lease granted by its responses.
 #[derive(Debug, Default)]
 pub(super) struct Terms(Mutex<State>);
 
 #[derive(Debug, Default)]
 struct State {
-    /// Whether the gateway answers heartbeats. One of an earlier release does not. It does not give
-    /// invocations to other workers either.
+    /// Whether the gateway responds to heartbeats. A gateway from an earlier release does not, and
+    /// does not reassign invocations to other workers either.
     is_lease_needed: bool,
     lease: Lease,
     interval: HeartbeatInterval,
@@ -52,12 +52,12 @@ impl Terms {
         Duration::from_millis(self.lock().interval.interval_ms)
     }
 
-    /// Handles the gateway's introduction.
+    /// Handles the gateway's hello message.
     pub(super) fn on_hello(&self, answers_heartbeats: bool) {
         self.lock().is_lease_needed = answers_heartbeats;
     }
 
-    /// Handles the gateway's answer to a heartbeat.
+    /// Handles the gateway's response to a heartbeat.
     pub(super) fn on_answer(&self, answer: &pb::HeartbeatAnswer) {
         let mut state = self.lock();
         state.interval = HeartbeatInterval::requested(answer.interval_ms);
@@ -67,7 +67,7 @@ impl Terms {
             .on_answer(MonotonicMs(answer.sent_at_ms), interval);
     }
 
-    /// Whether an invocation can begin.
+    /// Whether an invocation can start.
     pub(super) fn allow(&self, now_ms: u64) -> bool {
         let state = self.lock();
         !state.is_lease_needed || state.lease.holds(MonotonicMs(now_ms))

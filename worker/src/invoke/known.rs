@@ -1,5 +1,5 @@
-//! The state of this worker and its permits that one gateway already knows. With it, no report
-//! repeats known facts. The known state of sandboxes is in [`super::reported`].
+//! The worker and permit state that one gateway already knows, tracked so that reports do not
+//! repeat it. The reported state of sandboxes is in [`super::reported`].
 
 use std::collections::HashMap;
 
@@ -9,8 +9,8 @@ use hearth_proto::internal::v1 as pb;
 /// The state that the gateway knows.
 ///
 /// It is reset for a complete report, so that everything counts as new. It is also reset after a
-/// refusal, and when the gateway requests sandboxes. The gateway then changes its tables in ways
-/// that this module does not follow.
+/// rejection, and when the gateway requests sandboxes. The gateway then changes its tables in ways
+/// that this module does not track.
 #[derive(Debug, Default)]
 pub(super) struct Known {
     /// The last report, without its versions and pools.
@@ -20,18 +20,18 @@ pub(super) struct Known {
 
 #[derive(Debug, Default)]
 struct Pool {
-    /// The number of this gateway's invocations that were begun with permits of the pool.
+    /// The number of this gateway's invocations that were started with permits of the pool.
     own: u64,
     /// The idle state in the last report. `None` if the pool was in use then, or was not in a
     /// report yet.
     reported: Option<AtRest>,
 }
 
-/// A pool with permits of which none is in use.
+/// A pool that has permits, none of them in use.
 ///
-/// A gateway that got this state returns to it by itself when its own invocations have ended. This
-/// is not true for any other state, because such a report does not include the invocations that
-/// were on their way.
+/// A gateway that received this state returns to it by itself when its own invocations have
+/// completed. This is not true for any other state, because such a report does not include the
+/// invocations that were in transit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct AtRest {
     ceiling: u32,
@@ -41,7 +41,7 @@ struct AtRest {
 }
 
 impl Known {
-    /// Notes that an invocation of this gateway was begun. Its permit is still in use.
+    /// Records that an invocation of this gateway was started. Its permit is still in use.
     pub(super) fn on_begun(&mut self, key: &PoolKey) {
         if let Some(pool) = self.pools.get_mut(key) {
             pool.own += 1;
@@ -54,8 +54,8 @@ impl Known {
         }
     }
 
-    /// Whether a new report, without its versions and pools, has new facts. This is always true for
-    /// a complete report. Notes the report as known.
+    /// Whether a new report, without its versions and pools, contains changes. This is always true
+    /// for a complete report. Records the report as known.
     pub(super) fn is_changed(&mut self, head: &pb::Load) -> bool {
         if self.head.as_ref() == Some(head) {
             return false;
@@ -67,12 +67,12 @@ impl Known {
         true
     }
 
-    /// Whether the state of a pool in the new report has new facts. Notes the state as known.
+    /// Whether the state of a pool in the new report contains changes. Records the state as known.
     pub(super) fn is_pool_new(&mut self, key: &PoolKey, report: &pb::PoolUse) -> bool {
         let pool = self.pools.entry(key.clone()).or_default();
         let at_rest = AtRest {
             ceiling: report.ceiling,
-            // A pool that was made again counts from zero.
+            // A pool that was recreated counts from zero.
             others: report.admitted.wrapping_sub(pool.own),
         };
         let now = (report.in_flight == 0 && report.ceiling > 0).then_some(at_rest);

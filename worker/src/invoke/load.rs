@@ -1,5 +1,5 @@
-//! The load reports for one gateway. The gateway gets a complete report at first and then from time
-//! to time. Changes are reported soon after they happen.
+//! The load reports for one gateway. The gateway receives a complete report at first and then
+//! periodically. Changes are reported soon after they happen.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -17,19 +17,19 @@ use crate::pool::changes::Changed;
 use crate::pool::version::VersionPool;
 use crate::rules::pool::PoolCounts;
 
-/// The time in which changes are collected for one report. The value is Hearth's own. It is long
-/// compared with a warm invocation, which needs no report. A sandbox that was started is reported
-/// at once, because an invocation waits for it.
+/// The window in which changes are coalesced into one report. The value is Hearth-specific. It is
+/// long compared with a warm invocation, which needs no report. A newly started sandbox is reported
+/// immediately, because an invocation is waiting for it.
 const COALESCE: Duration = Duration::from_millis(20);
 
-/// The time between complete reports, with an extra time for each version and pool, up to a
+/// The interval between complete reports, plus extra time for each version and pool, up to a
 /// maximum. A complete report repairs everything that the gateway missed. The extra time keeps the
 /// cost very low for any number of versions and pools.
 const COMPLETE_EVERY: Duration = Duration::from_secs(2);
 const COMPLETE_EACH: Duration = Duration::from_millis(4);
 const COMPLETE_MAX: Duration = Duration::from_secs(10);
 
-/// The time until the next complete report if the gateway is known to have missed a fact.
+/// The time until the next complete report if the gateway is known to have missed an update.
 const COMPLETE_IN_DOUBT: Duration = Duration::from_millis(200);
 
 /// Sends reports for as long as the stream lives.
@@ -64,7 +64,7 @@ pub(super) async fn report(engine: Arc<Engine>, outbox: Arc<Outbox>) {
     }
 }
 
-/// Sends the failed starts for as long as the stream lives.
+/// Reports failed starts for as long as the stream lives.
 pub(super) async fn refusals(engine: &Engine, outbox: &Outbox) {
     let mut refusals = engine.starts.refusals.subscribe();
     loop {
@@ -73,7 +73,7 @@ pub(super) async fn refusals(engine: &Engine, outbox: &Outbox) {
                 outbox.room().await;
                 outbox.say(Frame::StartRefused(refused));
             }
-            // The gateway asks again after a while, and gets the refusal then.
+            // The gateway retries after a while, and gets the rejection then.
             Err(RecvError::Lagged(_)) => {}
             Err(RecvError::Closed) => return,
         }
@@ -145,7 +145,7 @@ fn version_load(pool: &VersionPool, outbox: &Outbox) -> (Received, pb::VersionLo
     (received, load)
 }
 
-/// Returns a pool's state in the format of the protocol.
+/// Returns a pool's state in wire format.
 pub(crate) fn pool_use(key: &PoolKey, report: &PoolReport) -> pb::PoolUse {
     pb::PoolUse {
         pool: Some(key.into()),

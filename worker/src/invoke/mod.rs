@@ -1,8 +1,8 @@
 //! The gateways' streams: frames arrive, invocations run, and frames leave. The parts are:
 //! - [`crate::pool`] chooses the sandbox for an invocation.
-//! - [`outbox`] orders the answers, and [`parts`] limits a streamed answer.
+//! - [`outbox`] orders the responses, and [`parts`] limits a streamed response.
 //! - [`load`] reports the load.
-//! - [`heartbeat`] decides whether invocations can begin.
+//! - [`heartbeat`] decides whether invocations can start.
 
 mod exchange;
 mod known;
@@ -34,7 +34,7 @@ use outbox::{Outbox, OutboxStream};
 pub(crate) struct InvocationService {
     engine: Arc<Engine>,
     tasks: TaskTracker,
-    /// The token that is cancelled when the worker has drained. The streams then end.
+    /// The token that is cancelled when the worker has drained. The streams then close.
     token: CancellationToken,
 }
 
@@ -69,7 +69,7 @@ impl Invocations for InvocationService {
         let caller = request.extensions().clone();
         let frames = request.into_inner();
         let engine = Arc::clone(&self.engine);
-        // The heartbeat is sent first, so that its answer arrives before the first invocation.
+        // The heartbeat is sent first, so that its response arrives before the first invocation.
         heartbeat::say(&engine, &outbox);
         let terms = Arc::new(heartbeat::Terms::default());
         let (token, to) = (self.token.clone(), Arc::clone(&outbox));
@@ -86,8 +86,8 @@ impl Invocations for InvocationService {
     }
 }
 
-/// Sends the frames that need no request, for as long as the stream lives. Each kind has its own
-/// timer, so that an arriving frame does not trigger a check of all kinds.
+/// Sends unsolicited frames, for as long as the stream lives. Each kind has its own timer, so that
+/// an arriving frame does not trigger a check of all kinds.
 fn unasked(
     engine: &Arc<Engine>,
     to: &Arc<Outbox>,

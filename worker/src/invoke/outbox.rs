@@ -26,13 +26,13 @@ pub(crate) use super::reported::{Free, Received};
 use super::unacked::Unacked;
 use crate::rules::pool::PoolCounts;
 
-/// The most frames that wait for the network before the worker stops reading from the gateway. The
-/// value is Hearth's own, and equals some milliseconds of work.
+/// The maximum number of frames queued for the network before the worker stops reading from the
+/// gateway. The limit is Hearth-specific, and equals a few milliseconds of work.
 const FRAMES_MAX: usize = 4_096;
 
-/// The most response bytes that wait for the network before the worker stops reading from the
-/// gateway. The value is Hearth's own. A gateway that does not read uses at most this much of a
-/// worker's memory, besides the running invocations.
+/// The maximum number of response bytes queued for the network before the worker stops reading from
+/// the gateway. The limit is Hearth-specific. A gateway that does not read uses at most this much
+/// of a worker's memory, besides the running invocations.
 const BYTES_MAX: usize = 128 << 20;
 
 /// The result of an invocation.
@@ -42,11 +42,11 @@ pub(crate) struct Outcome {
     pub(crate) function_error: &'static str,
     /// The response or the error document.
     pub(crate) payload: Bytes,
-    /// The end of the log, if the caller asked for it.
+    /// The log tail, if the caller requested it.
     pub(crate) log_tail: Bytes,
     /// The billed duration of the invocation.
     pub(crate) billed_ms: u32,
-    /// The free sandboxes when the invocation ended.
+    /// The free sandboxes when the invocation completed.
     pub(crate) free: Free,
 }
 
@@ -56,10 +56,10 @@ pub(crate) struct Outbox {
     state: Mutex<State>,
     reader: AtomicWaker,
     room: Notify,
-    /// The signal that an invocation was begun while no check for long invocations is planned.
+    /// The signal that an invocation was started while no check for long invocations is scheduled.
     begun: Notify,
     received: Mutex<Counted>,
-    /// Whether the gateway may have missed facts from an answer.
+    /// Whether the gateway may have missed state carried by a response.
     is_in_doubt: AtomicBool,
 }
 
@@ -68,16 +68,16 @@ struct State {
     small: VecDeque<pb::WorkerFrame>,
     /// The responses larger than a frame: the first frame, if it is not sent yet, and the rest.
     big: VecDeque<(u64, Option<pb::WorkerFrame>, Bytes)>,
-    /// The parts of streamed responses, each stream with its end after its parts. Many streams fill
-    /// their windows faster than the network sends them. In front of heartbeats and small answers
-    /// they would stop the worker.
+    /// The parts of streamed responses; each stream's end frame follows its parts. Many streams
+    /// fill their windows faster than the network sends them. If queued ahead of heartbeats and
+    /// small responses, they would stall the worker.
     parts: VecDeque<pb::WorkerFrame>,
     bytes: usize,
-    /// The invocations for which the gateway still expects an answer.
+    /// The invocations for which the gateway still expects a response.
     wanted: HashSet<u64>,
-    /// The windows of the invocations with an answer in parts.
+    /// The flow-control windows of the invocations with a streamed response.
     windows: HashMap<u64, Arc<Window>>,
-    /// The invocations that were begun and not acknowledged.
+    /// The invocations that were started and not acknowledged.
     open: Unacked,
     /// The state that the gateway knows from sent and queued frames.
     known: Known,
@@ -86,21 +86,21 @@ struct State {
     closed: bool,
 }
 
-/// An answer that the gateway no longer expects.
+/// A response that the gateway no longer expects.
 struct Unwanted {
     /// Whether parts of it were sent.
     is_streamed: bool,
 }
 
 impl State {
-    /// Removes an invocation from the expected answers. Returns `None` if it was not expected.
+    /// Removes an invocation from the expected responses. Returns `None` if it was not expected.
     fn unwant(&mut self, id: u64) -> Option<Unwanted> {
         let window = self.windows.remove(&id);
         let is_streamed = window.is_some_and(|window| window.close());
         self.wanted.remove(&id).then_some(Unwanted { is_streamed })
     }
 
-    /// Acknowledges invocations that were begun, in as few frames as possible.
+    /// Acknowledges invocations that were started, in as few frames as possible.
     fn say_taken(&mut self, mut ids: Vec<u64>) {
         if ids.is_empty() {
             return;
@@ -113,7 +113,7 @@ impl State {
         }
     }
 
-    /// Whether the queue is full. No caller must wait for room in a closed queue.
+    /// Whether the queue is full. Callers must never wait for room in a closed queue.
     fn is_full(&self) -> bool {
         let frames = self.small.len() + self.parts.len();
         !self.closed && (frames >= FRAMES_MAX || self.bytes >= BYTES_MAX)
@@ -165,12 +165,12 @@ impl Outbox {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Notes that the gateway expects an answer. Returns false if the id is in use.
+    /// Records that the gateway expects a response. Returns false if the id is in use.
     pub(crate) fn expect(&self, id: u64) -> bool {
         self.state().wanted.insert(id)
     }
 
-    /// Notes that the gateway wants the answer in parts, with at most these bytes on their way.
+    /// Records that the gateway wants a streamed response, with at most this many bytes in flight.
     pub(crate) fn open_window(&self, id: u64, bytes: u32) -> Arc<Window> {
         let window = Window::new(bytes);
         let mut state = self.state();
@@ -182,14 +182,14 @@ impl Outbox {
         window
     }
 
-    /// Allows more bytes of an answer in parts.
+    /// Allows more bytes of a streamed response.
     pub(crate) fn credit(&self, id: u64, bytes: u32) {
         if let Some(window) = self.state().windows.get(&id) {
             window.add(bytes);
         }
     }
 
-    /// Sends a part of an answer, if the gateway still expects it.
+    /// Sends a part of a response, if the gateway still expects it.
     pub(super) fn part(&self, id: u64, payload: Bytes, content_type: &str) {
         let mut state = self.state();
         if state.closed || !state.wanted.contains(&id) {
@@ -206,8 +206,8 @@ impl Outbox {
         self.reader.wake();
     }
 
-    /// Cancels an invocation, because its caller has left. Returns whether the answer was not sent
-    /// yet. If it was sent, the gateway ignores its facts.
+    /// Cancels an invocation, because its caller has disconnected. Returns whether the response was
+    /// not sent yet. If it was sent, the gateway ignores the state it carries.
     pub(crate) fn cancel(&self, id: u64) -> bool {
         let was_wanted = self.state().unwant(id).is_some();
         if !was_wanted {
@@ -216,7 +216,7 @@ impl Outbox {
         was_wanted
     }
 
-    /// Whether the gateway may have missed facts since the last call.
+    /// Whether the gateway may have missed updates since the last call.
     pub(super) fn take_doubt(&self) -> bool {
         self.is_in_doubt.swap(false, Ordering::AcqRel)
     }
@@ -246,7 +246,7 @@ impl Outbox {
         self.counted().of(key)
     }
 
-    /// Sends the answer, if the gateway still expects it.
+    /// Sends the response, if the gateway still expects it.
     pub(crate) fn respond(&self, id: u64, outcome: Outcome) {
         let mut state = self.state();
         if state.closed {
@@ -258,7 +258,8 @@ impl Outbox {
         let (mut rest, free) = (outcome.payload, outcome.free);
         let mut received = free.received;
         if unwanted.is_streamed {
-            // The end must not overtake the parts, so it is one frame. A longer error is cut.
+            // The end frame must not overtake the parts, so it is a single frame. A longer error is
+            // truncated.
             rest.truncate(FRAME_BYTES);
             // Reports may overtake this frame. The oldest count, zero, undoes none of them.
             received = 0;
@@ -282,8 +283,8 @@ impl Outbox {
             state.small.push_back(head);
         } else {
             free.note_sent_late();
-            // The closing frame may overtake this answer. It says that invocations without an
-            // acknowledgement were not begun.
+            // The closing frame may overtake this response. It says that invocations without an
+            // acknowledgement were not started.
             if state.open.take(id) {
                 state.say_taken(vec![id]);
             }
@@ -297,7 +298,7 @@ impl Outbox {
         self.reader.wake();
     }
 
-    /// Sends a refusal, if the gateway still expects an answer.
+    /// Sends a rejection, if the gateway still expects a response.
     pub(crate) fn refuse(&self, id: u64, reason: pb::refused::Reason, free: Free) {
         let mut state = self.state();
         if state.closed || state.unwant(id).is_none() {
@@ -310,14 +311,14 @@ impl Outbox {
             received: free.received,
         };
         free.note_sent();
-        // After a refusal the gateway may treat the pool as full, until it gets a new report.
+        // After a rejection the gateway may treat the pool as full, until it gets a new report.
         state.known = Known::default();
         state.small.push_back(frame(Frame::Refused(refused)));
         drop(state);
         self.reader.wake();
     }
 
-    /// Sends a frame that is not an answer. Callers limit its frequency.
+    /// Sends a frame that is not a response. Callers limit its frequency.
     pub(crate) fn say(&self, what: Frame) {
         let mut state = self.state();
         if !state.closed {
@@ -328,12 +329,12 @@ impl Outbox {
     }
 
     /// Resets the known state, because the gateway has requested sandboxes. The gateway assumes
-    /// less room until it gets a new report.
+    /// less capacity until it gets a new report.
     pub(super) fn on_start_asked(&self) {
         self.state().known = Known::default();
     }
 
-    /// Sends a load report with the facts that the gateway does not know yet. Sends nothing if
+    /// Sends a load report with the changes that the gateway does not know yet. Sends nothing if
     /// there are none. A complete report is sent as a whole.
     pub(super) fn say_load(
         &self,
@@ -380,8 +381,9 @@ impl Outbox {
         self.reader.wake();
     }
 
-    /// Notes that an invocation is begun with a permit of the pool. The gateway learns of this from
-    /// the answer. If the answer takes longer, [`Outbox::send_taken`] acknowledges the invocation.
+    /// Records that an invocation has started with a permit of the pool. The gateway learns of this
+    /// from the response. If the response takes longer, [`Outbox::send_taken`] acknowledges the
+    /// invocation.
     pub(crate) fn taken(&self, id: u64, pool: &PoolKey) {
         let mut state = self.state();
         if state.closed {
@@ -424,7 +426,7 @@ impl Outbox {
         is_watched
     }
 
-    /// Sends the closing frame. The worker reads nothing after it. The gateway gives all
+    /// Sends the closing frame. The worker reads nothing after it. The gateway reassigns all
     /// invocations that were not acknowledged before it to other workers.
     pub(super) fn say_closing(&self) {
         let mut state = self.state();
@@ -439,7 +441,7 @@ impl Outbox {
         self.close();
     }
 
-    /// Whether the gateway reads the small frames. Parts and large answers do not block them.
+    /// Whether the gateway reads the small frames. Parts and large responses do not block them.
     pub(crate) fn is_read(&self) -> bool {
         self.state().small.len() < FRAMES_MAX
     }

@@ -1,5 +1,5 @@
-//! Tests of the order of answers, of parts within their window, and of answers that no caller waits
-//! for.
+//! Tests of response ordering, of streamed parts within their window, and of responses that no
+//! caller waits for.
 
 use futures::FutureExt as _;
 use futures::StreamExt as _;
@@ -99,7 +99,7 @@ fn parts_leave_in_order_within_their_window_and_before_their_end() {
     assert_eq!(drain(&mut stream), []);
 }
 
-/// Without a heartbeat in time, the gateway's lease expires, and the worker begins nothing more.
+/// Without a heartbeat in time, the gateway's lease expires, and the worker starts nothing more.
 #[test]
 fn waiting_parts_of_streams_do_not_delay_other_frames() {
     let outbox = Arc::new(Outbox::default());
@@ -214,7 +214,7 @@ fn a_report_that_says_nothing_new_does_not_leave() {
     assert!(note_sent(4, false) && !note_sent(4, false));
 }
 
-/// Returns an outbox and its stream, with invocations that are begun.
+/// Returns an outbox and its stream, with started invocations.
 fn begun(ids: std::ops::RangeInclusive<u64>) -> (Arc<Outbox>, OutboxStream) {
     let outbox = Arc::new(Outbox::default());
     for id in ids {
@@ -237,8 +237,8 @@ fn only_long_invocations_are_acknowledged_before_their_answer() {
     assert_eq!(drain(&mut stream), [(3, 2, false), (3, 6, true)]);
 }
 
-/// The gateway gives an invocation to another worker if it was neither acknowledged nor answered
-/// before the closing frame.
+/// The gateway reassigns an invocation to another worker if it was neither acknowledged nor
+/// responded to before the closing frame.
 #[test]
 fn all_that_is_begun_is_acknowledged_before_the_last_word() {
     let (outbox, mut stream) = begun(1..=3);

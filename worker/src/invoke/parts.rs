@@ -1,5 +1,5 @@
 //! The parts of a response that are sent while the function still produces it. The gateway limits
-//! the bytes that are on their way. So a client that reads slowly stops only its own function.
+//! the bytes in flight. So a client that reads slowly stalls only its own function.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -9,15 +9,15 @@ use tokio::sync::Notify;
 
 use super::outbox::Outbox;
 
-/// The most bytes of one response that a gateway can have on their way, even if it requests more.
-/// The value is Hearth's own, because the bytes are in the worker's memory.
+/// The maximum number of in-flight bytes of one response, even if the gateway requests more. The
+/// limit is Hearth-specific: the bytes are in the worker's memory.
 const WINDOW_MAX_BYTES: usize = 4 << 20;
 
-/// The bytes of one response that may be sent.
+/// The flow-control window of one response: the bytes that may be sent.
 #[derive(Debug)]
 pub(crate) struct Window {
     state: Mutex<State>,
-    /// The signal for more room. At most one task waits, because one task sends a response.
+    /// Signals new credit. At most one task waits, because one task sends a response.
     more: Notify,
 }
 
@@ -46,7 +46,7 @@ impl Window {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Takes room for at most `wanted` bytes. Waits until there is some. Returns `None` if no
+    /// Acquires credit for at most `wanted` bytes. Waits until there is some. Returns `None` if no
     /// caller waits for the response any more.
     async fn take(&self, wanted: usize) -> Option<usize> {
         loop {
@@ -67,7 +67,7 @@ impl Window {
         }
     }
 
-    /// Adds room, because the gateway passed on this number of bytes.
+    /// Adds credit, because the gateway forwarded this number of bytes.
     pub(super) fn add(&self, bytes: u32) {
         let bytes = usize::try_from(bytes).unwrap_or(usize::MAX);
         let mut state = self.state();
@@ -97,8 +97,8 @@ pub(crate) struct Parts {
 }
 
 impl Parts {
-    /// Sends a part in pieces, as soon as there is room for them. Does nothing once no caller waits
-    /// for it.
+    /// Sends a part in chunks, as soon as there is credit for them. Does nothing once no caller
+    /// waits for it.
     pub(crate) async fn send(&self, mut payload: Bytes, content_type: &str) {
         while !payload.is_empty() {
             let Some(room) = self.window.take(payload.len().min(FRAME_BYTES)).await else {

@@ -1,5 +1,5 @@
 //! The state of a version's sandboxes that one gateway knows: the last report, with the changes
-//! that the gateway makes by itself. Known facts are not sent again.
+//! that the gateway makes by itself. Known state is not sent again.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -20,7 +20,7 @@ pub(crate) struct Free {
     /// The number of this gateway's invocation requests for the version, read before the free
     /// sandboxes were counted.
     pub(crate) received: u64,
-    /// The record in which to note the value once it is sent.
+    /// The counter in which to record the value once it is sent.
     pub(super) of: Option<Received>,
 }
 
@@ -63,7 +63,7 @@ impl Received {
 
     /// Counts the free sandboxes. The request count is read first.
     ///
-    /// A request that arrives in between is counted twice, as on its way and as running. The next
+    /// A request that arrives in between is counted twice, as in transit and as running. The next
     /// report corrects this. The other order would promise its sandbox twice.
     pub(crate) fn with(&self, idle: impl FnOnce() -> u32) -> Free {
         let received = self.count();
@@ -81,15 +81,15 @@ impl Received {
             .unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whether a new report has new facts. The facts are noted in the order in which the reports
-    /// are sent.
+    /// Whether a new report contains changes. The state is recorded in the order in which the
+    /// reports are sent.
     pub(super) fn is_changed(&self, report: Reported) -> bool {
         let mut reported = self.reported();
         if *reported == Some(report) {
             return false;
         }
         let mut known = report;
-        // The gateway has already used newer facts.
+        // The gateway has already applied newer state.
         if let Some(newer) = reported.filter(|reported| reported.received > report.received) {
             (known.received, known.counts.idle) = (newer.received, newer.counts.idle);
         }
@@ -97,15 +97,15 @@ impl Received {
         true
     }
 
-    /// Forgets the known state, because the gateway may have missed facts. The next report then has
-    /// everything.
+    /// Forgets the known state, because the gateway may have missed updates. The next report then
+    /// has everything.
     pub(super) fn forget(&self) {
         *self.reported() = None;
     }
 }
 
 impl Free {
-    /// Notes that these facts are sent now in one frame, with an answer or a refusal.
+    /// Records that this state is being sent in one frame, with a response or a rejection.
     pub(super) fn note_sent(&self) {
         let Some(received) = &self.of else {
             return;
@@ -118,7 +118,7 @@ impl Free {
         }
     }
 
-    /// Notes that these facts are sent in several frames, or after a stream. It is not known when
+    /// Records that this state is sent in several frames, or after a stream. It is not known when
     /// the gateway reads the last frame.
     pub(super) fn note_sent_late(&self) {
         if let Some(received) = &self.of {
@@ -165,7 +165,7 @@ impl Counted {
         self.by_version.len() > COUNTED_MAX.max(2 * self.left)
     }
 
-    /// Forgets the known state, so that the next report has all facts of each version.
+    /// Forgets the known state, so that the next report has the full state of each version.
     pub(super) fn forget_reported(&self) {
         self.by_version.values().for_each(Received::forget);
     }
@@ -220,7 +220,7 @@ mod tests {
         received.add_one();
         received.with(|| 1).note_sent();
         assert!(received.is_changed(report(2, 1, 0)), "older, sent later");
-        // The gateway kept one sandbox as free, and noted that one is busy.
+        // The gateway kept one sandbox as free, and recorded that one is busy.
         assert!(received.is_changed(report(1, 0, 1)));
         assert!(!received.is_changed(report(1, 0, 1)));
     }

@@ -1,20 +1,20 @@
-//! The invocations that were begun and are not acknowledged yet. An answer also tells the gateway
-//! that its invocation was begun. So only long invocations are acknowledged with a frame of their
-//! own.
+//! The invocations that were started and are not acknowledged yet. A response also tells the
+//! gateway that its invocation was started. So only long invocations are acknowledged with a frame
+//! of their own.
 
-/// The invocations in the order of their begin. Some may have been answered since. The caller says
-/// which of them still run.
+/// The invocations in start order. Some may have completed since. The caller says which of them are
+/// still running.
 #[derive(Debug, Default)]
 pub(super) struct Unacked {
-    /// The invocations begun before the last check.
+    /// The invocations started before the last check.
     old: Vec<u64>,
-    /// The invocations begun since.
+    /// The invocations started since.
     young: Vec<u64>,
     is_watched: bool,
 }
 
 impl Unacked {
-    /// Adds an invocation. Returns whether the checks must begin, because none are planned.
+    /// Adds an invocation. Returns whether the checks must start, because none are scheduled.
     pub(super) fn add(&mut self, id: u64) -> bool {
         self.young.push(id);
         !std::mem::replace(&mut self.is_watched, true)

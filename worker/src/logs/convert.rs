@@ -1,4 +1,4 @@
-//! The conversion between protobuf messages about logs and Hearth's types.
+//! Conversion between the protobuf log messages and Hearth's types.
 
 use std::ops::Range;
 
@@ -82,7 +82,7 @@ fn bounds(request: &pb::ReadLogEventsRequest) -> Result<Range<Position>, Status>
     Ok(from..to.max(from))
 }
 
-/// Returns the query for a read. Without a number of events it covers all events.
+/// Returns the query for a read. Without an event limit it covers all events.
 pub(super) fn query(request: &pb::ReadLogEventsRequest) -> Result<ReadQuery, Status> {
     let max = usize::try_from(request.max_events).unwrap_or(usize::MAX);
     Ok(ReadQuery {
@@ -136,7 +136,7 @@ pub(super) fn rule(sent: &pb::LogGroupRule) -> Option<(AccountId, LogGroupRule)>
         retention: match sent.retention_days {
             0 => None,
             // An invalid number of days would delete events too early or too late. The events are
-            // kept, as without a rule.
+            // retained, as if there were no rule.
             days => RetentionDays::try_from(days).ok(),
         },
         deleted: (sent.deleted_ms > 0).then_some(UnixMs(sent.deleted_ms)),

@@ -1,5 +1,5 @@
-//! The log records that a runtime client writes between the function's other output. Each record
-//! has its length, so a record of several lines stays one event.
+//! The log records that a runtime client writes between the function's other output. Each record is
+//! length-prefixed, so a record of several lines stays one event.
 //!
 //! AWS's clients write these records to the descriptor in `_LAMBDA_TELEMETRY_LOG_FD`. Here this is
 //! the output itself, so that everything stays in the order in which it was written. The module is
@@ -13,21 +13,21 @@ use super::lines::{LINE_MAX_BYTES, cut};
 
 const BEGIN: [u8; 3] = [0xa5, 0x5a, 0];
 const HEADER_BYTES: usize = 16;
-/// The valid values of a type's last byte, which has the format and the level.
+/// The valid values of a type's last byte, which encodes the format and the level.
 const KINDS: std::ops::Range<u8> = 1..0x20;
 
-/// A piece of output that was found.
+/// A decoded piece of output.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Found<'a> {
-    /// Printed output, which may be cut anywhere.
+    /// Printed output, which may be split anywhere.
     Printed(&'a [u8]),
     /// A complete record.
     Record(&'a [u8]),
-    /// A piece of a record that is too long for a line, or that was not written completely.
+    /// A fragment of a record that is too long for a line, or that was not written completely.
     Piece(&'a [u8]),
 }
 
-/// The unfinished parts of an output.
+/// The state of incomplete records in an output stream.
 #[derive(Debug, Default)]
 pub(crate) struct Frames {
     /// The bytes that may be a header.
@@ -35,7 +35,7 @@ pub(crate) struct Frames {
     message: Vec<u8>,
     /// The number of bytes that the message still lacks.
     missing: usize,
-    /// Whether the message was too long. Its further bytes are then further pieces.
+    /// Whether the message was too long. Its remaining bytes are then emitted as fragments.
     is_cut: bool,
 }
 
@@ -51,7 +51,7 @@ impl Frames {
                 if !printed.is_empty() {
                     found(Found::Printed(printed));
                 }
-                // The first byte may be the begin of a header.
+                // The first byte may be the start of a header.
                 self.header.extend(rest.first());
                 bytes = rest.get(1..).unwrap_or_default();
             } else {

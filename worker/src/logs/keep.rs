@@ -21,7 +21,7 @@ use crate::options::LogsOptions;
 /// The directory of the store within the data directory.
 const DIRECTORY: &str = "logs";
 
-/// A handle of the log store. `store` is `None` where no logs are kept.
+/// A handle to the log store. `store` is `None` where no logs are stored.
 #[derive(Clone, Debug)]
 pub(crate) struct Logs {
     store: Option<LogStore>,
@@ -52,7 +52,7 @@ impl Logs {
         let options = options.store(node_id);
         let (store, writer) = LogStore::open(&dir, options, Arc::clone(&clock), random)?;
         if let Some(usage) = measured.usage.clone() {
-            // The usage of a REPORT line is in the files before the line.
+            // The usage behind a REPORT line is written to disk before the line.
             store.before_writes(move || usage.write(Vec::new()));
         }
         let logs = Self {
@@ -63,7 +63,7 @@ impl Logs {
         Ok((logs, Some(writer)))
     }
 
-    /// Returns the store, if logs are kept.
+    /// Returns the store, if logs are stored.
     pub(crate) fn store(&self) -> Option<&LogStore> {
         self.store.as_ref()
     }
@@ -91,14 +91,14 @@ impl Logs {
         SandboxLog::new(version, sink, logging, key.tenant.clone())
     }
 
-    /// Closes the store to new events. The writer writes the remaining ones and ends.
+    /// Closes the store to new events. The writer writes the remaining ones and exits.
     pub(crate) fn close(&self) {
         if let Some(store) = &self.store {
             store.close();
         }
     }
 
-    /// Updates the metrics of kept and lost events, and of usage.
+    /// Updates the metrics of stored and lost events, and of usage.
     pub(crate) fn observe(&self, metrics: &WorkerMetrics) {
         if let Some(usage) = &self.measured.usage {
             metrics.used(usage.take_counted());
@@ -117,8 +117,8 @@ impl Logs {
     }
 }
 
-/// Returns the place of a sandbox's events. An invalid group is treated like a missing one, so that
-/// the function runs all the same.
+/// Returns the destination of a sandbox's events. An invalid group is treated like a missing one,
+/// so that the function still runs.
 fn place(key: &VersionKey, logging: &LoggingConfig, born: UnixMs, instance: &str) -> Place {
     let configured = GroupName::written_by(&key.function, logging.group.as_deref());
     let group = configured.unwrap_or_else(|_| GroupName::of_function(&key.function));

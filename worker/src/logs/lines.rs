@@ -1,20 +1,21 @@
-//! The lines of an output that arrives in pieces. The module is pure.
+//! Splits output that arrives in chunks into lines. The module is pure.
 
-/// The longest line. A longer one is cut into several. The value is the largest event that
+/// The maximum line length. A longer one is split into several. The value is the largest event that
 /// CloudWatch Logs accepts from Lambda.
 pub(crate) const LINE_MAX_BYTES: usize = 256 * 1024;
 
-/// The lines of one output. Text without an end of line is kept, up to [`LINE_MAX_BYTES`].
+/// Splits one output stream into lines. Text without a line terminator is buffered, up to
+/// [`LINE_MAX_BYTES`].
 #[derive(Debug, Default)]
 pub(crate) struct Lines {
     part: Vec<u8>,
-    /// Whether the line was too long. Its further text is then further pieces.
+    /// Whether the line was too long. Its remaining text is then emitted as fragments.
     is_cut: bool,
 }
 
 impl Lines {
-    /// Handles new output. `line` gets each line that is complete now, with its end, and whether it
-    /// is a piece of a cut line. No line is empty.
+    /// Handles new output. `line` gets each line that is complete now, with its terminator, and
+    /// whether it is a fragment of a split line. No line is empty.
     pub(crate) fn push(&mut self, bytes: &[u8], mut line: impl FnMut(&[u8], bool)) {
         for mut piece in bytes.split_inclusive(|byte| *byte == b'\n') {
             if self.part.is_empty() && piece.ends_with(b"\n") && piece.len() <= LINE_MAX_BYTES {
@@ -38,7 +39,7 @@ impl Lines {
         }
     }
 
-    /// Ends the line that has no end yet.
+    /// Flushes the unterminated last line.
     pub(crate) fn end(&mut self, mut line: impl FnMut(&[u8], bool)) {
         let is_cut = std::mem::take(&mut self.is_cut);
         if !self.part.is_empty() {
@@ -47,7 +48,7 @@ impl Lines {
     }
 }
 
-/// Returns the position at which to cut a line that is too long. In text this is never within a
+/// Returns the position at which to split a line that is too long. In text this is never within a
 /// character.
 pub(super) fn cut(line: &[u8]) -> usize {
     let begins = |at: &usize| line[*at] & 0b1100_0000 != 0b1000_0000;
@@ -98,7 +99,7 @@ mod tests {
             }
             assert_eq!(found.concat(), text.as_bytes());
         }
-        // A line that is not text is cut at any position.
+        // A line that is not text is split at any position.
         let bytes = vec![0x80; 2 * LINE_MAX_BYTES + 1];
         let found = lines(&[&bytes]);
         assert_eq!(found.concat(), bytes);
@@ -112,7 +113,7 @@ mod tests {
         let mut are_cut = Vec::new();
         let mut note = |_: &[u8], is_cut: bool| are_cut.push(is_cut);
         lines.push(b"a\n", &mut note);
-        // The end of the line arrives alone.
+        // The line terminator arrives alone.
         lines.push(long.as_bytes(), &mut note);
         lines.push(b"\nb\n", &mut note);
         lines.push(format!("{long}rest").as_bytes(), &mut note);

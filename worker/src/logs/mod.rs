@@ -42,11 +42,12 @@ use sink::{Sink, When};
 /// The size of one read of a function's output in bytes, which is a pipe's capacity.
 const READ_BYTES: usize = 64 * 1024;
 
-/// The most drain requests that wait. One invocation runs at a time.
+/// The maximum number of pending drain requests. One invocation runs at a time.
 const DRAINS: usize = 4;
 
-/// The most bytes that a drain reads. This is the most that a pipe holds for an unprivileged
-/// process (`/proc/sys/fs/pipe-max-size`). So all output from before the drain gets into the log.
+/// The maximum number of bytes that a drain reads. This is the most that a pipe holds for an
+/// unprivileged process (`/proc/sys/fs/pipe-max-size`). So all output from before the drain gets
+/// into the log.
 const DRAIN_BYTES: usize = 1 << 20;
 
 /// The output of all sandboxes of one version, written to the worker's own log if that is enabled.
@@ -69,7 +70,7 @@ impl VersionLog {
     }
 }
 
-/// The state that the reader of an output finds.
+/// What the output reader observes next.
 #[derive(Debug)]
 enum Event {
     Output,
@@ -83,7 +84,7 @@ enum Event {
 /// A request that waits until there is nothing to read.
 #[derive(Debug)]
 enum Drain {
-    /// A caller that gets a message.
+    /// A caller to notify.
     Notify(oneshot::Sender<()>),
     /// The last lines of an invocation, in the sink.
     Lines,
@@ -99,7 +100,7 @@ impl Drain {
     }
 }
 
-/// A guard for the time in which the output is read. Its drop marks the end of the reading.
+/// A guard held while the output is being read. Dropping it marks the end of reading.
 struct Reading<'a>(&'a Sink);
 
 impl Drop for Reading<'_> {
@@ -109,7 +110,7 @@ impl Drop for Reading<'_> {
     }
 }
 
-/// The log of one sandbox. Everything goes to the store. The end of it is kept for `LogType=Tail`.
+/// The log of one sandbox. Everything goes to the store. The tail is kept for `LogType=Tail`.
 #[derive(Debug)]
 pub(crate) struct SandboxLog {
     version: Arc<VersionLog>,
@@ -153,7 +154,7 @@ impl SandboxLog {
         self.sink.measured.as_ref()
     }
 
-    /// Counts an invocation for the bill. Its REPORT line comes after this.
+    /// Counts an invocation for billing. Its REPORT line comes after this.
     pub(crate) fn billed(&self, billed_ms: u64, is_provisioned: bool) {
         if let Some(meter) = &self.sink.meter {
             meter.ended(billed_ms, is_provisioned);
@@ -172,7 +173,7 @@ impl SandboxLog {
 
     /// Sends all further output to telemetry too.
     pub(crate) fn attach(&self, hub: Hub) {
-        // A sandbox gets only one hub in its life.
+        // A sandbox gets only one hub in its lifetime.
         let _ = self.hub.set(hub);
     }
 
@@ -192,7 +193,7 @@ impl SandboxLog {
         }
     }
 
-    /// Appends a piece that was found in the function's output.
+    /// Appends a decoded chunk of the function's output.
     fn push_found(&self, found: Found<'_>) {
         let (message, is_cut) = match found {
             Found::Printed(bytes) => return self.push_output(Category::Function, bytes),
@@ -238,8 +239,8 @@ impl SandboxLog {
         self.version.push(bytes);
     }
 
-    /// Writes a message of the platform. In a log of the format JSON this is the record, if its
-    /// level is enabled. In a text log it is the line, if there is one.
+    /// Writes a platform message. In a JSON log this is the record, if its level is enabled. In a
+    /// text log it is the line, if there is one.
     pub(crate) fn say(&self, when: When, record: &Record<'_>, line: impl FnOnce() -> String) {
         match self.logging.format {
             LogFormat::Text => self.say_line(when, &line()),
@@ -255,7 +256,7 @@ impl SandboxLog {
         }
     }
 
-    /// Writes a message of the platform that is a line in both log formats.
+    /// Writes a platform message that is a line in both log formats.
     pub(crate) fn say_line(&self, when: When, line: &str) {
         if !line.is_empty() {
             self.push(line.as_bytes());
@@ -263,8 +264,8 @@ impl SandboxLog {
         }
     }
 
-    /// Writes the begin of an init phase. In text this line is not in the tail, because the tail
-    /// has only the lines of an invocation.
+    /// Writes the start of an init phase. In a text log this line is not in the tail, because the
+    /// tail has only the lines of an invocation.
     pub(crate) fn say_init_start(&self, record: &Record<'_>, runtime: Option<&RuntimeVersion>) {
         match (self.logging.format, runtime) {
             (LogFormat::Text, Some(runtime)) => {
@@ -277,7 +278,7 @@ impl SandboxLog {
         }
     }
 
-    /// Writes the begin of an invocation.
+    /// Writes the start of an invocation.
     pub(crate) fn say_start(&self, request_id: &str, version: &str, trace_id: &str) {
         let record = Record::Start {
             request_id,
@@ -287,17 +288,17 @@ impl SandboxLog {
         self.say(When::Now, &record, || start_line(request_id, version));
     }
 
-    /// Notes that an invocation has ended. Its last lines come before the call of
+    /// Records that an invocation has completed. Its last lines come before the call to
     /// [`Self::end_said`].
     pub(crate) fn end_begins(&self) {
         self.sink.end_begins();
     }
 
-    /// Notes that an invocation has ended and was answered. The store gets its lines once the
-    /// invocation's output was read.
+    /// Records that an invocation has completed and its response was sent. The store gets its lines
+    /// once the invocation's output has been read.
     pub(crate) fn end_said(&self) {
         if self.sink.end_said() {
-            // If there is no room, a drain is already waiting, and one is enough.
+            // If the channel is full, a drain is already waiting, and one is enough.
             let _ = self.drains.try_send(Drain::Lines);
         } else {
             self.sink.flush();
@@ -309,7 +310,7 @@ impl SandboxLog {
         self.sink.flush();
     }
 
-    /// Waits until the store has the lines of all ended invocations.
+    /// Waits until the store has the lines of all completed invocations.
     pub(crate) async fn settle(&self) {
         if self.sink.waits() {
             self.drain().await;
@@ -355,8 +356,8 @@ impl SandboxLog {
         let reading = Reading(&self.sink);
         let mut frames = Frames::default();
         let mut buffer = vec![0; READ_BYTES];
-        // The waiting drain, and the number of bytes that may still be read before its answer. A
-        // function that never stops printing must not delay the end of its own invocation.
+        // The waiting drain, and the number of bytes that may still be read before it completes. A
+        // function that never stops printing must not delay the completion of its own invocation.
         let mut draining: Option<(Drain, usize)> = None;
         // Whether the store lacks some of the output or of the platform's lines.
         let mut is_behind = true;
@@ -402,8 +403,8 @@ impl SandboxLog {
         }
     }
 
-    /// Ends a drain, because there is nothing to read or enough was read. The waiting caller is
-    /// notified first, because it need not wait for the store.
+    /// Completes a drain, because there is nothing to read or enough was read. The waiting caller
+    /// is notified first, because it need not wait for the store.
     fn drained(&self, drain: Option<(Drain, usize)>) {
         self.sink.drained();
         if let Some((drain, _)) = drain {

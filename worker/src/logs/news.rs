@@ -1,5 +1,5 @@
-//! The answers to gateways that follow groups. The next events are read when the client has taken the
-//! last ones.
+//! Responses to gateways that tail log groups. The next events are read once the client has
+//! consumed the previous ones.
 
 use std::sync::Arc;
 
@@ -13,12 +13,12 @@ use tonic::Status;
 use super::convert;
 use super::parts::{Sender, give, permit};
 
-/// The most bytes of events in a part. A single message can be larger.
+/// The maximum number of bytes of events in a part. A single message can be larger.
 const PART_BYTES: usize = 256 * 1024;
-/// The bytes of an event in addition to its message, by estimate.
+/// The estimated size of an event in addition to its message, in bytes.
 const EVENT_OVERHEAD_BYTES: usize = 128;
 
-/// Returns the last part of an answer.
+/// Returns the last part of a response.
 pub(super) fn last(until: u64) -> pb::NewLogEventsPart {
     pb::NewLogEventsPart {
         events: Vec::new(),
@@ -54,7 +54,7 @@ fn parts(group: &GroupName, events: Vec<StoredEvent>) -> Vec<pb::NewLogEventsPar
     parts
 }
 
-/// Sends new events until there are no more, or until the client takes none.
+/// Sends new events until there are no more, or until the client stops reading.
 pub(super) async fn send(
     mut news: News,
     permits: Arc<Semaphore>,
@@ -70,7 +70,7 @@ pub(super) async fn send(
             }
         };
         let step = blocking::run(move || {
-            // The permit ends with this step, even if no client waits for it any more.
+            // The permit is released with this step, even if no client waits for it any more.
             let _permit = permit;
             let next = news.next();
             (news, next)

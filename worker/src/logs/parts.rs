@@ -1,5 +1,5 @@
-//! The events of a group, read in steps and sent in parts. The next part is read when the client
-//! has taken the last one.
+//! The events of a group, read in steps and sent in parts. The next part is read once the client
+//! has consumed the previous one.
 //!
 //! For a page, a gateway reads from all workers at the same time, and reads each only as far as the
 //! others. So a reader takes a permit for one step only, and not for the whole page. Otherwise two
@@ -19,18 +19,18 @@ use super::convert;
 
 /// The number of permits for lists and for steps of readers.
 pub(super) const READS_MAX: usize = 8;
-/// The longest wait for a permit. A caller's own deadline may be sooner. All readers can do a step
+/// The maximum wait for a permit. A caller's own deadline may be sooner. All readers can do a step
 /// of [`PART_MS`] within this time.
 const PERMIT_TIMEOUT: Duration = Duration::from_secs(5);
-/// The time after which a client that takes no part counts as disconnected.
+/// The time after which a client that reads no part counts as disconnected.
 const TAKEN_WITHIN: Duration = Duration::from_secs(10);
 
-/// The most events of a part, and the most bytes of their messages. A single message can be larger.
-/// Both are far below the 4 MB of a gRPC message.
+/// The maximum number of events in a part, and the maximum total size of their messages. A single
+/// message can be larger. Both are far below the 4 MB of a gRPC message.
 const PART_EVENTS: usize = 256;
 const PART_BYTES: usize = 256 * 1024;
-/// The bytes of the first part. Each part has twice as many as the one before. A gateway holds a
-/// part of each worker, and needs little from most.
+/// The size of the first part in bytes. Each part is twice as large as the previous one. A gateway
+/// holds a part from each worker, and needs little from most.
 const FIRST_PART_BYTES: usize = 16 * 1024;
 /// The time after which a part ends with the events found so far, even if there are none. A gateway
 /// then waits for each part, and not for the whole search.
@@ -51,7 +51,7 @@ pub(super) async fn permit(permits: &Arc<Semaphore>) -> Result<OwnedSemaphorePer
     }
 }
 
-/// Sends a part to the client. Returns false if the client has disconnected or takes no parts.
+/// Sends a part to the client. Returns false if the client has disconnected or stops reading.
 pub(super) async fn give<T>(sender: &Sender<T>, part: T) -> bool {
     let sending = sender.send(Ok(part));
     matches!(
@@ -96,8 +96,8 @@ fn next_part(
     )
 }
 
-/// Sends events until there are no more, or until the client takes none. The reader holds no permit
-/// while a part waits for the client.
+/// Sends events until there are no more, or until the client stops reading. The reader holds no
+/// permit while a part waits for the client.
 pub(super) async fn read(
     mut events: Events,
     permits: Arc<Semaphore>,
@@ -115,7 +115,7 @@ pub(super) async fn read(
         };
         let clock = Arc::clone(&clock);
         let step = blocking::run(move || {
-            // The permit ends with this step, even if no client waits for it any more.
+            // The permit is released with this step, even if no client waits for it any more.
             let _permit = permit;
             let due_ms = clock.monotonic_ms().saturating_add(PART_MS);
             let is_due = || clock.monotonic_ms() >= due_ms;

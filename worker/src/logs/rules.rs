@@ -1,6 +1,6 @@
-//! The controllers' rules for the log groups on this worker: the retention time, and the deleted
-//! events. The worker asks any controller once a minute, and soon after a new group begins. The
-//! last rules hold until the next answer.
+//! The controllers' rules for the log groups on this worker: retention, and which events are
+//! deleted. The worker queries any controller once a minute, and soon after a new group is created.
+//! The last rules apply until the next response.
 
 use std::time::Duration;
 
@@ -24,19 +24,19 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// The time between two requests for the rules of all groups.
 const ASK_MS: u64 = 60_000;
 
-/// The pause after the first failure. It doubles.
+/// The backoff after the first failure. It doubles.
 const RETRY_MS: u64 = 1_000;
 
-/// The most groups in one request, which is the controllers' limit.
+/// The maximum number of groups in one request, which is the controllers' limit.
 const PART: usize = 1_000;
 
-/// The longest wait for an answer.
+/// The response timeout.
 const DEADLINE: Duration = Duration::from_secs(2);
 
 /// The time of the next request. The type is pure.
 #[derive(Debug, Default)]
 struct Schedule {
-    /// The number of groups that had begun at the last request.
+    /// The number of groups that had been created at the last request.
     begun: u64,
     due_ms: u64,
     failures: u32,
@@ -106,7 +106,7 @@ fn on_result(schedule: &mut Schedule, asked: Result<(), Status>, begun: u64, clo
     }
 }
 
-/// Requests the rules of all groups, part by part.
+/// Requests the rules of all groups, in batches.
 async fn ask(store: &LogStore, controllers: &Controllers, seams: &Seams) -> Result<(), Status> {
     for groups in store.groups_all().chunks(PART) {
         let reply = ask_part(groups, controllers, seams).await?;

@@ -1,6 +1,6 @@
-//! The service with which gateways read functions' logs from this worker. Answers come in parts
-//! ([`parts`](super::parts)). A slow client delays only its own reader, and a client that
-//! disconnects ends it.
+//! The service with which gateways read functions' logs from this worker. Responses are streamed in
+//! parts ([`parts`](super::parts)). A slow client delays only its own reader, and a client that
+//! disconnects cancels it.
 
 use std::cmp::Reverse;
 use std::pin::Pin;
@@ -25,19 +25,19 @@ use super::parts::{READS_MAX, Sender, give, permit, read, too_many_readers};
 use super::{convert, news};
 use crate::pool::Engine;
 
-/// The most readers at a time, enough for four gateways that read at their own limit. Each reader
-/// has one or two megabytes of events in memory between its steps, and 16 where clocks were set
-/// back. A reader above the limit is refused and does not wait, because readers wait for each
-/// other.
+/// The maximum number of concurrent readers, enough for four gateways that read at their own limit.
+/// Each reader has one or two megabytes of events in memory between its steps, and 16 where clocks
+/// were set back. A reader above the limit is rejected and does not wait, because readers wait for
+/// each other.
 const READERS: usize = 64;
-/// The most tails at a time.
+/// The maximum number of concurrent tails.
 const TAILS: usize = 64;
-/// The longest wait for output that sandboxes have not sent to the store yet.
+/// The maximum wait for output that sandboxes have not sent to the store yet.
 const SETTLED_WITHIN: Duration = Duration::from_secs(1);
 
-/// The most parts that wait to be sent.
+/// The maximum number of parts queued for sending.
 const PARTS: usize = 2;
-/// The most groups or streams of a part. A name has up to 2 KB.
+/// The maximum number of groups or streams in a part. A name has up to 2 KB.
 const PART_NAMES: usize = 500;
 
 type Parts<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
@@ -47,9 +47,9 @@ type Parts<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 pub(crate) struct LogService {
     engine: Arc<Engine>,
     tasks: TaskTracker,
-    /// The token that is cancelled when the worker has drained. The streams then end.
+    /// The token that is cancelled when the worker has drained. The streams then close.
     token: CancellationToken,
-    /// The permits for work that blocks.
+    /// The permits for blocking work.
     permits: Arc<Semaphore>,
     readers: Arc<Semaphore>,
     tails: Arc<Semaphore>,

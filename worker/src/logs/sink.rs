@@ -1,7 +1,7 @@
 //! The queue between one sandbox and the log store. It has the sandbox's output and the platform's
-//! lines, in order. The store gets them only from [`Sink::flush`], which does not delay an answer.
-//! Until then only the sandbox uses the lock. A quiet invocation sends its three lines at once,
-//! when it has ended.
+//! lines, in order. The store gets them only from [`Sink::flush`], which does not delay a response.
+//! Until then only the sandbox uses the lock. A quiet invocation sends its three lines together,
+//! when it has completed.
 //!
 //! The last lines of an invocation come after its output. Another task reads the output, and no
 //! caller waits for that. So the lines wait in the sink until the pipe was read. If a function
@@ -23,18 +23,19 @@ use crate::rules::telemetry::subscription::Category;
 /// of each output.
 const FLUSH_BYTES: usize = 64 * 1024;
 
-/// The room for the lines of an invocation that prints nothing. They then need one allocation.
+/// The buffer capacity for the lines of an invocation that prints nothing. They then need one
+/// allocation.
 const QUIET_BYTES: usize = 512;
 
-/// The most lines of the platform that wait. Further lines do not wait. An invocation has four at
-/// most.
+/// The maximum number of deferred platform lines. Further lines are not deferred. An invocation has
+/// at most four.
 const LATER_MAX: usize = 32;
 
-/// The largest step back of the clock that is corrected. A clock that was set back by more was
-/// wrong before. All waiting lines would otherwise get that wrong time.
+/// The largest backward clock jump that is corrected. A clock that was set back by more was wrong
+/// before. All waiting lines would otherwise get that wrong time.
 const SET_BACK_MS: u64 = 300_000;
 
-/// The position of a platform's line in the log.
+/// The position of a platform line in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum When {
     /// After the lines written so far and the output read so far.
@@ -53,7 +54,7 @@ pub(crate) struct Place {
 
 #[derive(Debug, Default)]
 struct Pending {
-    /// The messages one after the other. `events` has their times and lengths.
+    /// The concatenated messages. `events` has their times and lengths.
     text: Vec<u8>,
     events: Vec<(u64, usize)>,
     function: Lines,
@@ -61,10 +62,10 @@ struct Pending {
     /// The last lines of invocations, and all lines after them. They wait until the earlier output
     /// was read.
     later: Vec<Vec<u8>>,
-    /// The position in `later` for the next last line of an ended invocation. `None` once all its
-    /// last lines are written.
+    /// The position in `later` for the next closing line of a completed invocation. `None` once all
+    /// its closing lines are written.
     end_at: Option<usize>,
-    /// Whether an invocation has ended and its output may not have been read completely.
+    /// Whether an invocation has completed and its output may not have been read completely.
     is_over: bool,
     /// Whether a task reads the output.
     is_read: bool,
@@ -74,8 +75,8 @@ struct Pending {
 }
 
 impl Pending {
-    /// Advances the stream's clock. It does not follow small steps back, because the events of a
-    /// stream are ordered by time.
+    /// Advances the stream's clock. It does not follow small backward jumps, because the events of
+    /// a stream are ordered by time.
     fn rotate(&mut self, now_ms: u64) {
         let is_set_back = self.last_ms.saturating_sub(now_ms) > SET_BACK_MS;
         self.last_ms = if is_set_back {
@@ -104,9 +105,9 @@ impl Pending {
         lines.end(add);
     }
 
-    /// Returns the lines of an output, and the function that accepts a complete line or a piece of
-    /// a cut one. A piece does not show the line's level, so all pieces are kept. Otherwise the
-    /// longest errors would be missing.
+    /// Returns the lines of an output, and the function that accepts a complete line or a fragment
+    /// of a split one. A fragment does not show the line's level, so all fragments are kept.
+    /// Otherwise the longest errors would be missing.
     fn printing(&mut self, category: Category) -> (&mut Lines, impl FnMut(&[u8], bool)) {
         let (text, events, at) = (&mut self.text, &mut self.events, self.last_ms);
         let (lines, level) = match category {
@@ -138,7 +139,7 @@ impl Pending {
         }
     }
 
-    /// Writes the waiting lines.
+    /// Writes the deferred lines.
     fn release(&mut self) {
         self.end_line(Category::Function);
         (self.is_over, self.end_at) = (false, None);
@@ -148,19 +149,19 @@ impl Pending {
     }
 }
 
-/// The queue between one sandbox and the log store, see the module's text.
+/// The queue between one sandbox and the log store. See the module documentation.
 #[derive(Debug)]
 pub(crate) struct Sink {
-    /// The store. `None` if no logs are kept.
+    /// The store. `None` if no logs are stored.
     store: Option<LogStore>,
     clock: SharedClock,
     pub(super) place: Place,
     pending: Mutex<Pending>,
     /// The lock that is held while pending events go to the store, so that they arrive in order.
     order: Mutex<()>,
-    /// The counters for metrics, if they are kept.
+    /// The counters for metrics, if enabled.
     pub(super) measured: Option<Counters>,
-    /// The counters for the bill, if they are kept.
+    /// The billing counters, if enabled.
     pub(super) meter: Option<Arc<Meter>>,
 }
 
@@ -194,7 +195,7 @@ impl Sink {
         self.pending.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns the pending events with the current time set, or `None` if no logs are kept.
+    /// Returns the pending events with the current time set, or `None` if no logs are stored.
     fn turned(&self) -> Option<MutexGuard<'_, Pending>> {
         self.store.as_ref()?;
         let mut pending = self.pending();
@@ -210,8 +211,8 @@ impl Sink {
         })
     }
 
-    /// Adds a record of the function's client, or a piece of a cut record. Returns true if it is
-    /// time to flush.
+    /// Adds a record from the function's runtime client, or a fragment of a split record. Returns
+    /// true if it is time to flush.
     pub(crate) fn recorded(&self, message: &[u8], is_cut: bool) -> bool {
         self.turned().is_some_and(|mut pending| {
             // The unfinished line before the record ends here.
@@ -228,7 +229,7 @@ impl Sink {
         }
     }
 
-    /// Adds a line of the platform.
+    /// Adds a platform line.
     pub(crate) fn say(&self, when: When, line: &[u8]) {
         let Some(mut pending) = self.turned() else {
             return;
@@ -243,7 +244,7 @@ impl Sink {
         }
     }
 
-    /// Notes that an invocation has ended. Its last lines follow soon. The lines of the next
+    /// Records that an invocation has completed. Its last lines follow soon. The lines of the next
     /// invocation come after them.
     pub(crate) fn end_begins(&self) {
         if let Some(mut pending) = self.turned() {
@@ -251,7 +252,7 @@ impl Sink {
         }
     }
 
-    /// Notes that the last lines of the invocation were written. Returns true if a reader must be
+    /// Records that the last lines of the invocation were written. Returns true if a reader must be
     /// notified, because the lines wait for it.
     pub(crate) fn end_said(&self) -> bool {
         self.turned().is_some_and(|mut pending| {
@@ -274,7 +275,7 @@ impl Sink {
         }
     }
 
-    /// Notes that the pipe was read completely.
+    /// Records that the pipe was read completely.
     pub(crate) fn drained(&self) {
         if let Some(mut pending) = self.turned()
             && pending.is_over
@@ -296,7 +297,7 @@ impl Sink {
     }
 
     /// Sends all pending events to the store. Neither waits nor fails. It only takes locks that
-    /// other tasks hold for the time of a copy.
+    /// other tasks hold for the duration of a copy.
     pub(crate) fn flush(&self) {
         let _order = self.order.lock().unwrap_or_else(PoisonError::into_inner);
         let (text, events) = {
@@ -306,7 +307,7 @@ impl Sink {
                 std::mem::take(&mut pending.events),
             )
         };
-        // The usage of a REPORT line is on its way before the line.
+        // The usage behind a REPORT line is submitted before the line.
         if let Some(meter) = &self.meter {
             meter.submit();
         }

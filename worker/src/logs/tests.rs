@@ -70,7 +70,7 @@ fn fixture() -> Fixture {
 }
 
 impl Fixture {
-    /// Returns the kept events, by time.
+    /// Returns the stored events, by time.
     fn kept(&mut self) -> Vec<(u64, String)> {
         self.writer.step();
         let query = ReadQuery {
@@ -101,7 +101,7 @@ fn framed(message: &[u8]) -> Vec<u8> {
     [&[0xa5, 0x5a, 0, 0x0f], &length[..], &[7; 8], message].concat()
 }
 
-/// A traceback has no line feed at its end. The tail of an invocation is a text of lines.
+/// A traceback has no line feed at its end. The tail of an invocation is line-based text.
 #[tokio::test]
 async fn a_record_is_an_event_as_it_was_written() {
     let mut f = fixture();
@@ -112,7 +112,7 @@ async fn a_record_is_an_event_as_it_was_written() {
     assert_eq!(f.log.take_tail(), b"[ERROR] E: x\nTraceback\nnext\n");
 }
 
-/// Ends an invocation without output.
+/// Completes an invocation without output.
 fn end(log: &SandboxLog, id: &str) {
     log.end_begins();
     log.say_line(When::AtEnd, &format!("END {id}\n"));
@@ -163,12 +163,12 @@ async fn the_last_lines_of_an_invocation_come_after_what_it_printed() {
     let (mut function, output) = tokio::io::duplex(READ_BYTES);
     let log = &f.log;
     let invoked = async {
-        // The reader has begun.
+        // The reader has started.
         log.drain().await;
         log.say_line(When::Now, "START 1\n");
         function.write_all(b"one\ntw").await.unwrap();
         log.end_begins();
-        // The next invocation begins before the last lines of this one.
+        // The next invocation starts before the last lines of this one.
         log.say_line(When::Now, "START 2\n");
         log.say_line(When::AtEnd, "END 1\n");
         log.end_said();
@@ -372,7 +372,7 @@ async fn a_log_with_a_level_leaves_out_what_is_below() {
     assert_eq!(f.texts(), wanted);
 }
 
-/// No piece of a cut line is valid JSON, so no piece shows that the line is an error.
+/// No fragment of a split line is valid JSON, so no fragment shows that the line is an error.
 #[tokio::test]
 async fn a_log_with_a_level_has_errors_that_are_too_long_for_a_line() {
     let logging = LoggingConfig {

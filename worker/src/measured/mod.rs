@@ -1,4 +1,4 @@
-//! The metrics that this worker counts and keeps, as CloudWatch has them.
+//! The metrics that this worker counts and stores, in CloudWatch's model.
 //!
 //! Invocations add to counters in memory, and so do log lines with embedded metrics. A task writes
 //! the counters to the store every few seconds. Gateways add the values of services and clients,
@@ -29,7 +29,7 @@ use usage::Usage;
 
 /// The time between two writes of the counters.
 const WRITE_EVERY: Duration = Duration::from_secs(10);
-/// The time between two writes because of readers, milliseconds.
+/// The minimum interval between writes triggered by readers, in milliseconds.
 const READ_EVERY_MS: u64 = 1_000;
 /// The number of writes between two deletions of old values: an hour.
 const CLEAN_EVERY: u32 = 360;
@@ -42,13 +42,13 @@ struct Counts {
     at_s: u64,
     qualifier: String,
     errors: f64,
-    /// The invocations in sandboxes of provisioned concurrency.
+    /// The invocations in provisioned concurrency sandboxes.
     provisioned: f64,
     /// The durations in milliseconds.
     durations: Stats,
 }
 
-/// The facts about an invocation that has ended.
+/// The measurements of a completed invocation.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Invoked {
     pub(crate) is_error: bool,
@@ -65,15 +65,15 @@ pub(crate) struct Measured {
     functions: Mutex<HashMap<VersionKey, OfVersion>>,
     printed: Mutex<Table>,
     clock: SharedClock,
-    /// The time of the last write because of a reader.
+    /// The time of the last write triggered by a reader.
     read_ms: AtomicU64,
-    /// The values on disk. `None`: this worker keeps no metrics.
+    /// The values on disk. `None`: this worker stores no metrics.
     store: Option<Arc<Store>>,
-    /// The usage that accounts pay for. `None`: this worker keeps no metrics.
+    /// Billable usage. `None`: this worker stores no metrics.
     pub(crate) usage: Option<Arc<Usage>>,
 }
 
-/// The counters of a sandbox. It shares them with the sandboxes of its version alone, so that
+/// The counters of a sandbox. It shares them only with other sandboxes of its version, so that
 /// invocations of different functions do not wait for each other.
 #[derive(Debug)]
 pub(crate) struct Counters {
@@ -88,7 +88,7 @@ fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 impl Measured {
     /// Counts the metrics of a log line, if it has any.
     pub(crate) fn add_embedded(&self, account: &AccountId, line: &[u8]) {
-        // The platform's own lines are most lines of a quiet function.
+        // Most lines of a quiet function are platform lines.
         if !line.contains(&b'{') {
             return;
         }
@@ -126,7 +126,7 @@ impl Measured {
         })
     }
 
-    /// Returns the counters for a sandbox of a version. `None`: this worker keeps no metrics.
+    /// Returns the counters for a sandbox of a version. `None`: this worker stores no metrics.
     pub(crate) fn of_version(self: &Arc<Self>, version: &VersionKey) -> Option<Counters> {
         self.store.as_ref()?;
         let mut functions = locked(&self.functions);
@@ -209,7 +209,7 @@ impl Measured {
 }
 
 impl Counters {
-    /// Counts an invocation that has ended.
+    /// Counts a completed invocation.
     pub(crate) fn ended(&self, arn: &str, invoked: Invoked) {
         let at_s = self.all.minute_s();
         let function = Arn::parts(arn).typed().1;

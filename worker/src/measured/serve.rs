@@ -1,4 +1,5 @@
-//! The service with which gateways add metrics to this worker and read them. Answers come in parts.
+//! The service with which gateways add metrics to this worker and read them. Responses are streamed
+//! in parts.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -21,8 +22,8 @@ use super::store::Store;
 use super::usage::ROWS_MAX;
 use crate::pool::Engine;
 
-/// The most values or metrics of a part. A metric has up to 40 kB of dimensions, and a part must
-/// fit in a message.
+/// The maximum number of values or metrics in a part. A metric has up to 40 kB of dimensions, and a
+/// part must fit in a message.
 const PART: usize = 100;
 
 type Parts = Pin<Box<dyn Stream<Item = Result<pb::MetricsPart, Status>> + Send>>;
@@ -39,7 +40,7 @@ impl MetricService {
             .max_encoding_message_size(largest)
     }
 
-    /// Runs work with the store on a thread that may block. `None`: this worker keeps no metrics.
+    /// Runs work with the store on a thread that may block. `None`: this worker stores no metrics.
     async fn run<T: Send + 'static>(
         &self,
         work: impl FnOnce(&Store) -> rusqlite::Result<T> + Send + 'static,
@@ -134,7 +135,7 @@ impl MetricStore for MetricService {
         let added = blocking::run(move || usage.add(&used)).await;
         match added.map_err(|error| Status::internal(error.to_string()))? {
             true => Ok(Response::new(pb::AddUsageReply {})),
-            // The gateway keeps the usage, and another worker may take it.
+            // The gateway retains the usage, and another worker may accept it.
             false => Err(Status::unavailable("usage cannot be written")),
         }
     }

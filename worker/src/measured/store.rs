@@ -1,8 +1,8 @@
-//! The values of metrics on this worker's disk, in a database of SQLite.
+//! Metric values on this worker's disk, in a SQLite database.
 //!
-//! Each value is there three times: in its minute (or second), in a sum over five minutes, and in a
-//! sum over an hour. So long periods are read quickly. A day is deleted as a whole. Bytes and
-//! metrics are bounded.
+//! Each value is stored three times: in its minute (or second), in a sum over five minutes, and in
+//! a sum over an hour. So long periods are read quickly. A day is deleted as a whole. The size and
+//! the number of metrics are bounded.
 
 use std::collections::{BTreeMap, HashMap};
 use std::ops::{Range, RangeInclusive};
@@ -16,8 +16,8 @@ use tracing::warn;
 
 use crate::options::MetricsOptions;
 
-/// The tables. `last` is the latest time of a value, to some minutes. A step of 0 is the value as
-/// it came.
+/// The tables. `last` is the latest time of a value, accurate to a few minutes. A step of 0 is the
+/// raw value.
 const SCHEMA: &str = "
 PRAGMA journal_mode = WAL;
 PRAGMA synchronous = NORMAL;
@@ -34,16 +34,16 @@ CREATE TABLE IF NOT EXISTS points (
 ";
 
 const DAY_S: u64 = 86_400;
-/// The lengths of the sums, seconds. The longest is first.
+/// The aggregation periods in seconds, longest first.
 const STEPS_S: [u64; 2] = [3_600, 300];
-/// The time by which `last` may be behind, seconds.
+/// The time by which `last` may lag, in seconds.
 const LAST_S: u64 = 600;
-/// The most metrics of a worker, counted for each unit, and of one account. The limits are Hearth's
-/// own.
+/// The maximum number of metrics per worker, counting each unit separately, and per account. The
+/// limits are Hearth-specific.
 const METRICS_MAX: usize = 200_000;
 const METRICS_OF_ACCOUNT_MAX: usize = 100_000;
 
-/// The store.
+/// The on-disk metric store.
 #[derive(Debug)]
 pub(super) struct Store {
     inner: Mutex<Inner>,
@@ -69,8 +69,8 @@ pub(super) fn unsigned(number: i64) -> u64 {
     u64::try_from(number).unwrap_or_default()
 }
 
-/// Reads the columns `count, sum, min, max, bins`, which begin at a place. The last one takes the
-/// most time, and many readers need no distribution.
+/// Reads the columns `count, sum, min, max, bins`, which start at the given index. The last one
+/// takes the most time, and many readers need no distribution.
 fn stats(row: &rusqlite::Row<'_>, from: usize, has_distribution: bool) -> Result<Stats> {
     let limits = (row.get(from + 2)?, row.get(from + 3)?);
     let stats = Stats::of_set(row.get(from)?, row.get(from + 1)?, limits);
@@ -92,8 +92,8 @@ fn count_metrics(connection: &Connection) -> Result<HashMap<String, usize>> {
     counted.collect()
 }
 
-/// Opens a database. An empty one replaces a broken file, because functions must run all the same.
-/// The broken file is kept beside it, with `.broken` in its name.
+/// Opens a database. An empty one replaces a corrupt file, because functions must still run. The
+/// corrupt file is kept beside it, with `.broken` in its name.
 pub(super) fn open_or_replace<T>(file: &Path, open: impl Fn() -> Result<T>) -> Result<T> {
     let opened = open();
     let code = opened
@@ -115,14 +115,14 @@ pub(super) fn open_or_replace<T>(file: &Path, open: impl Fn() -> Result<T>) -> R
             part.push(ending);
             part
         };
-        // A file that stays is broken at the next attempt, too.
+        // If the file cannot be renamed, the next attempt finds it corrupt too.
         drop(std::fs::rename(part(""), part(".broken")));
     }
     open()
 }
 
 impl Store {
-    /// Opens the store of a file. Blocks, as all its functions do.
+    /// Opens the store in a file. Blocks, as all its methods do.
     pub(super) fn open(file: &Path, options: &MetricsOptions) -> Result<Self> {
         open_or_replace(file, || Self::open_file(file, options))
     }
@@ -146,7 +146,7 @@ impl Store {
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Adds values to those that are there. Returns the number of values without room.
+    /// Adds values to the stored ones. Returns the number of values dropped for lack of space.
     pub(super) fn add(&self, account: &AccountId, points: &[Point], now_s: u64) -> Result<u32> {
         let mut inner = self.inner();
         let Inner {
@@ -163,7 +163,7 @@ impl Store {
         let room =
             (METRICS_MAX.saturating_sub(known)).min(METRICS_OF_ACCOUNT_MAX.saturating_sub(own));
         let tx = connection.transaction()?;
-        // Values of later times would never be too old.
+        // Values with later timestamps would never expire.
         let kept = now_s.saturating_sub(self.keep_s)..=now_s + DAY_S;
         for point in points.iter().filter(|point| kept.contains(&point.at_s)) {
             let has_room = new < room;
@@ -187,15 +187,15 @@ impl Store {
         Ok(refused)
     }
 
-    /// Returns the values that a query wants.
+    /// Returns the values that match a query.
     pub(super) fn read(&self, account: &AccountId, query: &Query) -> Result<Vec<Row>> {
         let inner = self.inner();
-        // Without a transaction, each of some thousand statements would lock the file.
+        // Without a transaction, each of several thousand statements would lock the file.
         let connection = &inner.connection.unchecked_transaction()?;
         let mut find = connection
             .prepare_cached("SELECT id, unit FROM metrics WHERE account = ?1 AND key = ?2")?;
         let mut rows = Vec::new();
-        // Only the days with values are looked at, whatever the query is about.
+        // Only the days with values are scanned, whatever the query's range.
         let limits = "SELECT (SELECT MIN(day) FROM points), (SELECT MAX(day) FROM points)";
         let (first, last): (Option<i64>, Option<i64>) =
             connection.query_row(limits, [], |row| Ok((row.get(0)?, row.get(1)?)))?;
@@ -220,7 +220,7 @@ impl Store {
         Ok(rows)
     }
 
-    /// Returns the metrics that a question is about, sorted by their keys.
+    /// Returns the metrics that match a query, sorted by their keys.
     pub(super) fn list(&self, account: &AccountId, listing: &Listing) -> Result<Vec<Metric>> {
         let namespace = listing.namespace.as_deref();
         let begin = namespace.map_or_else(String::new, |namespace| format!("{namespace}\n"));
@@ -312,7 +312,7 @@ fn metric(
     Ok(Some((tx.last_insert_rowid(), true)))
 }
 
-/// Adds values to those of a time.
+/// Adds values to those stored for a timestamp.
 fn write(tx: &Transaction<'_>, id: i64, step_s: u64, at_s: u64, new: &Stats) -> Result<()> {
     let place = [at_s / DAY_S, unsigned(id), step_s, at_s].map(signed);
     let mut find = tx.prepare_cached(

@@ -1,4 +1,4 @@
-//! Tests of the store of metrics.
+//! Tests of the metric store.
 
 use hearth_core::metrics::NO_UNIT;
 
@@ -30,7 +30,8 @@ fn values_are_merged_summed_listed_and_deleted() {
         point("a", NOW_S, 2.0),
         point("a", NOW_S, 3.0),
         point("b", NOW_S, 4.0),
-        // Values before the kept time are not stored, and neither are those of a wrong clock.
+        // Values older than the retention period are not stored, and neither are those from a wrong
+        // clock.
         point("c", 0, 5.0),
         point("d", u64::MAX, 6.0),
     ];
@@ -54,7 +55,7 @@ fn values_are_merged_summed_listed_and_deleted() {
         sums.collect::<Vec<_>>()
     };
     assert_eq!(sums(60, NOW_S - 3_601, NOW_S + 1), [1.0, 5.0]);
-    // A query for all times ends soon.
+    // A query over all time completes quickly.
     assert_eq!(sums(60, 0, u64::MAX), [1.0, 5.0]);
     assert_eq!(
         sums(

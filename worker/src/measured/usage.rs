@@ -1,11 +1,11 @@
-//! The usage that accounts pay for, as this worker has counted it.
+//! Billable usage, as this worker has counted it.
 //!
-//! An invocation adds to the counters of its sandbox, and then its REPORT line is logged. The
-//! writer of the logs has the counters written before the line ([`Usage::write`]). So the files
-//! have the usage of each REPORT line, even after a crash. One transaction adds what was taken from
-//! the counters, so nothing counts twice.
+//! An invocation adds to the counters of its sandbox, and then its REPORT line is logged. The log
+//! writer flushes the counters before the line ([`Usage::write`]). So the files have the usage of
+//! each REPORT line, even after a crash. One transaction adds what was taken from the counters, so
+//! nothing counts twice.
 //!
-//! Each amount is there twice: in its hour, and in the sum of its day. Days are read quickly, and
+//! Each amount is stored twice: in its hour, and in the sum of its day. Days are read quickly, and
 //! hours are soon deleted.
 
 use std::collections::BTreeMap;
@@ -29,11 +29,11 @@ use crate::pool::Engine;
 
 /// The name of the file within the data directory.
 const FILE: &str = "usage.sqlite";
-/// The lengths of the sums, and the times for which they are kept. Cost Explorer shows 13 months.
+/// The aggregation periods and their retention times. Cost Explorer shows 13 months.
 const STEPS: [(u64, u64); 2] = [(HOUR_S, KEEP_HOURS_S), (DAY_S, 400 * DAY_S)];
-/// The most amounts of an answer. The limit is Hearth's own.
+/// The maximum number of rows in a response. The limit is Hearth-specific.
 pub(super) const ROWS_MAX: usize = 500_000;
-/// The time between two writes that survive a power cut. Logs have the same.
+/// The interval between durable writes, which survive a power loss. Logs use the same interval.
 const SYNC_MS: u64 = 1_000;
 const SCHEMA: &str = "
 PRAGMA journal_mode = WAL;
@@ -60,23 +60,23 @@ pub(crate) struct Meter {
     resource: String,
     is_arm: bool,
     memory_mib: u32,
-    /// The ephemeral storage that costs something.
+    /// The billable ephemeral storage.
     storage_mib: u32,
     requests: AtomicU64,
-    /// The billed milliseconds of usual and of provisioned concurrency.
+    /// The billed milliseconds of on-demand and of provisioned concurrency.
     billed_ms: [AtomicU64; 2],
     /// Whether the meter is in the list of those with usage that is not written.
     is_waiting: AtomicBool,
 }
 
-/// The usage on disk, and that on its way there.
+/// The usage on disk, and the usage not yet written.
 #[derive(Debug)]
 pub(crate) struct Usage {
     waiting: Mutex<Vec<Arc<Meter>>>,
     /// The usage since the last call of [`Usage::take_counted`].
     counted: Mutex<BTreeMap<Item, u64>>,
     writer: Mutex<Writer>,
-    /// The connection of readers, for which the writer does not wait.
+    /// The connection for readers, so that the writer does not wait for them.
     reader: Mutex<Connection>,
     clock: SharedClock,
     /// The time until which provisioned concurrency is counted.
@@ -86,7 +86,7 @@ pub(crate) struct Usage {
 #[derive(Debug)]
 struct Writer {
     connection: Connection,
-    /// The amounts that are in no file yet. The keys have none.
+    /// The amounts not yet written to disk. The keys carry no amount.
     unwritten: BTreeMap<Used, u64>,
     is_synced: bool,
     synced_ms: u64,
@@ -104,15 +104,15 @@ fn is_arm(config: &FunctionConfig) -> bool {
 }
 
 impl Meter {
-    /// Counts an invocation that has ended. Its answer waits for this, so no lock is taken.
+    /// Counts a completed invocation. Its response waits for this, so no lock is taken.
     pub(crate) fn ended(&self, billed_ms: u64, is_provisioned: bool) {
         let sum = &self.billed_ms[usize::from(is_provisioned)];
         sum.fetch_add(billed_ms, Ordering::Relaxed);
-        // A writer that sees the request also sees its time.
+        // A writer that sees the request also sees its duration.
         self.requests.fetch_add(1, Ordering::Release);
     }
 
-    /// Has the counters written. The log store gets the REPORT lines after this call.
+    /// Queues the counters for writing. The log store gets the REPORT lines after this call.
     pub(crate) fn submit(self: &Arc<Self>) {
         let has_usage = self.requests.load(Ordering::Acquire) > 0;
         if has_usage && !self.is_waiting.swap(true, Ordering::AcqRel) {
@@ -122,7 +122,7 @@ impl Meter {
 
     /// Takes the usage out of the counters.
     fn take(&self, at_s: u64) -> impl Iterator<Item = Used> {
-        // An invocation that ends now puts the meter into the list again.
+        // An invocation that completes now puts the meter into the list again.
         self.is_waiting.swap(false, Ordering::AcqRel);
         let requests = self.requests.swap(0, Ordering::Acquire);
         let [ms, provisioned_ms] = [0, 1].map(|of| self.billed_ms[of].swap(0, Ordering::Relaxed));
@@ -145,8 +145,8 @@ impl Meter {
 }
 
 impl Writer {
-    /// Writes the amounts that are in no file yet, and the amounts of a gateway. Either all of them
-    /// are written, or none.
+    /// Writes the amounts not yet on disk, and the amounts of a gateway. Either all of them are
+    /// written, or none.
     fn write(&mut self, more: &[Used], hour_s: u64) -> Result<()> {
         if self.unwritten.is_empty() && more.is_empty() {
             return Ok(());
@@ -177,7 +177,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Makes the written amounts survive a power cut, but not more than once a second.
+    /// Makes the written amounts survive a power loss, but not more than once a second.
     fn sync(&mut self, now_ms: u64) -> Result<()> {
         if !self.is_synced && now_ms.saturating_sub(self.synced_ms) >= SYNC_MS {
             let sync = "PRAGMA wal_checkpoint(PASSIVE)";
@@ -189,7 +189,7 @@ impl Writer {
 }
 
 impl Usage {
-    /// Opens the files in the data directory. Blocks, as all functions do that read or write.
+    /// Opens the files in the data directory. Blocks, like all methods that read or write.
     pub(crate) fn open(data_dir: &Path, clock: &SharedClock) -> Result<Arc<Self>> {
         let file = data_dir.join(FILE);
         open_or_replace(&file, || Self::open_file(&file, Arc::clone(clock)))
@@ -237,13 +237,13 @@ impl Usage {
         now_s - now_s % HOUR_S
     }
 
-    /// Writes all usage of this worker that was counted so far, and some more. If the disk fails,
-    /// it stays in memory until the next write.
+    /// Writes all usage of this worker that was counted so far, plus the given amounts. If the disk
+    /// fails, it stays in memory until the next write.
     pub(crate) fn write(&self, own: Vec<Used>) {
         self.write_all(own, &[]);
     }
 
-    /// Writes the usage of a gateway. Returns false if the disk fails. Then the gateway keeps it.
+    /// Writes the usage of a gateway. Returns false if the disk fails. Then the gateway retains it.
     pub(crate) fn add(&self, more: &[Used]) -> bool {
         self.write_all(Vec::new(), more)
     }
@@ -277,7 +277,7 @@ impl Usage {
         is_written
     }
 
-    /// Adds usage to that of the next call of [`Usage::take_counted`].
+    /// Adds usage to the result of the next call to [`Usage::take_counted`].
     fn count(&self, used: &Used) {
         if let Some(item) = Item::of_id(&used.item) {
             *locked(&self.counted).entry(item).or_default() += used.amount;
@@ -289,8 +289,8 @@ impl Usage {
         std::mem::take(&mut *locked(&self.counted))
     }
 
-    /// Returns the written usage that a question is about. More than [`ROWS_MAX`] amounts are not
-    /// all of them.
+    /// Returns the written usage that matches a query. A result with more than [`ROWS_MAX`] rows is
+    /// incomplete.
     pub(crate) fn read(&self, query: &Query) -> Result<Vec<Used>> {
         let reader = locked(&self.reader);
         let mut select = reader.prepare_cached(READ)?;
@@ -424,7 +424,7 @@ mod tests {
         assert!(usage.add(&[used(REQUESTS[1], 7)]));
         let expected = [(REQUESTS[0].id(), 3), (REQUESTS[1].id(), 7)];
         assert_eq!(amounts(&usage, [HOUR, HOUR + HOUR_S]), expected);
-        // Days are kept for longer than their hours.
+        // Daily sums are retained longer than hourly ones.
         let at_s = DAY - KEEP_HOURS_S;
         let old = Used {
             at_s,

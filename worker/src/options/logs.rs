@@ -6,17 +6,18 @@ use serde::{Deserialize, Serialize};
 
 use super::OptionsError;
 
-/// The least memory for the index. With less memory, a few thousand sandboxes that print at a time
-/// would cause the deletion of each other's logs.
+/// The minimum memory for the index. With less memory, a few thousand sandboxes that print
+/// concurrently would cause the deletion of each other's logs.
 const INDEX_LEAST: HumanSize = HumanSize::from_mib(8);
 
-/// The options for the logs of functions. The sample describes them.
+/// The options for the logs of functions. The sample file describes them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct LogsOptions {
-    /// Whether logs are kept. Default true.
+    /// Whether logs are stored. Default true.
     pub enabled: bool,
-    /// The space for logs on disk. The oldest logs are deleted for new ones. Default 1GiB.
+    /// The space for logs on disk. The oldest logs are deleted to make room for new ones. Default
+    /// 1GiB.
     pub max_size: HumanSize,
     /// The memory for the index of the logs. The oldest logs are deleted when this memory is full,
     /// too. Default 64MiB, at least 8MiB.
@@ -37,8 +38,8 @@ impl LogsOptions {
     /// Returns the options to open the store with.
     pub(crate) fn store(&self, node_id: u64) -> StoreOptions {
         StoreOptions {
-            // Numbers of nodes are small. Two nodes with larger numbers would only have events of
-            // one instant that look alike.
+            // Node ids are small. If two nodes had larger ids, only their events from the same
+            // instant would look alike.
             source: u32::try_from(node_id).unwrap_or(u32::MAX),
             max_bytes: self.max_size.0,
             index_bytes: self.max_index.0,

@@ -3,15 +3,16 @@
 use hearth_node::config::HumanSize;
 use serde::{Deserialize, Serialize};
 
-/// The options for metrics. The sample describes them.
+/// The options for metrics. The sample file describes them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct MetricsOptions {
-    /// Whether metrics are kept. Default true.
+    /// Whether metrics are stored. Default true.
     pub enabled: bool,
-    /// The space for metrics on disk. The oldest days are deleted for new values. Default 1GiB.
+    /// The space for metrics on disk. The oldest days are deleted to make room for new values.
+    /// Default 1GiB.
     pub max_size: HumanSize,
-    /// The days for which values are kept. Default 15, as AWS keeps values by minute.
+    /// The retention period in days. Default 15, which is how long AWS retains per-minute values.
     pub days: u32,
 }
 

@@ -12,25 +12,25 @@ use crate::sandbox::native::{Destination, Network, NetworkConfig};
 #[serde(rename_all = "lowercase")]
 pub enum NetworkMode {
     /// Functions reach other hosts if this host can be set up for that. Otherwise functions have
-    /// loopback alone, and a warning gives the reason.
+    /// only loopback, and a warning gives the reason.
     #[default]
     Auto,
     /// Functions reach other hosts, or the worker does not start.
     Egress,
-    /// Functions have loopback alone.
+    /// Functions have only loopback.
     Isolated,
 }
 
-/// The address at which functions reach AWS's APIs: the value of `AWS_ENDPOINT_URL`.
+/// The URL at which functions reach AWS's APIs: the value of `AWS_ENDPOINT_URL`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub enum EndpointUrl {
-    /// An address inside each sandbox. The worker relays its connections to a gateway.
+    /// An endpoint inside each sandbox. The worker relays its connections to a gateway.
     #[default]
     Auto,
     /// The variable is not set, and nothing is relayed.
     Off,
-    /// An address that functions reach through their network.
+    /// A URL that functions reach through their network.
     Url(String),
 }
 
@@ -71,13 +71,13 @@ pub struct NetworkOptions {
     pub mode: NetworkMode,
     /// The name servers of functions.
     pub dns: Vec<Ipv4Addr>,
-    /// Destinations that functions reach although `deny` has them.
+    /// Destinations that functions can reach even if they are in `deny`.
     pub allow: Vec<Destination>,
-    /// Destinations that functions do not reach.
+    /// Destinations that functions cannot reach.
     pub deny: Vec<Destination>,
-    /// The bandwidth of one sandbox in each direction, in bytes a second.
+    /// The bandwidth of one sandbox in each direction, in bytes per second.
     pub bandwidth: HumanSize,
-    /// The address at which functions reach AWS's APIs.
+    /// The URL at which functions reach AWS's APIs.
     pub endpoint_url: EndpointUrl,
 }
 
@@ -115,7 +115,7 @@ impl DocumentedOptions for NetworkOptions {
     const SAMPLE: &'static str = crate::network_sample!();
 }
 
-/// Gives [`NetworkOptions`] as a part of the worker's documented file, for `concat!`.
+/// Expands to the [`NetworkOptions`] section of the worker's sample file, for `concat!`.
 #[macro_export]
 macro_rules! network_sample {
     () => {

@@ -5,14 +5,14 @@ use serde::{Deserialize, Serialize};
 /// The default share of the offered memory, in percent.
 const SHARE_PERCENT: u64 = 2;
 
-/// The highest default, in MB. The options may set more.
+/// The cap on the default, in MB. The options may set more.
 const MEMORY_MAX_MIB: u64 = 512;
 
-/// The options for the prepared pools. The sample describes them.
+/// The options for the prepared pools. The sample file describes them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct PoolsOptions {
-    /// The most prepared sandboxes of one kind; 0: none. Default 4.
+    /// The maximum number of prepared sandboxes of one kind; 0 means none. Default 4.
     pub each: u32,
     /// The memory for all prepared sandboxes, in MB. Default 2 % of the memory offered, at most
     /// 512.

@@ -12,9 +12,9 @@ use super::version::VersionPool;
 
 /// A counter of changes with a notification, and lists of the changed objects.
 ///
-/// Code that changes an object under a lock notes the object and calls [`Changes::next`] under the
-/// same lock. A [`Reader`] reads the object under that lock too, so it misses no change between two
-/// reads.
+/// Code that changes an object under a lock records the object and calls [`Changes::next`] under
+/// the same lock. A [`Reader`] reads the object under that lock too, so it misses no change between
+/// two reads.
 #[derive(Debug)]
 pub(crate) struct Changes {
     count: AtomicU64,
@@ -41,7 +41,7 @@ impl Default for Changes {
 }
 
 impl Changes {
-    /// Counts a change that was just made and noted, and notifies the readers that wait.
+    /// Counts a change that was just made and recorded, and notifies the readers that wait.
     pub(crate) fn next(&self) {
         // This is sequentially consistent, as in `Reader::changed`. Either this call sees that the
         // reader waits, or the reader sees the new count.
@@ -51,8 +51,8 @@ impl Changes {
         }
     }
 
-    /// Notifies the readers that the last change must be sent at once, because a request waits for
-    /// it.
+    /// Notifies the readers that the last change must be sent immediately, because a request waits
+    /// for it.
     pub(crate) fn notify_urgent(&self) {
         self.urgent.send_replace(());
     }
@@ -109,7 +109,7 @@ impl Reader {
         }
     }
 
-    /// Waits for a change since the last read that must be sent at once.
+    /// Waits for a change since the last read that must be sent immediately.
     pub(crate) async fn hurried(&mut self) {
         let _ = self.urgent.changed().await;
     }

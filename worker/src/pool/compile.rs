@@ -1,11 +1,11 @@
-//! The compilation of a function's sources before the function runs. The byte code is stored beside
-//! the sources, so that no cold start compiles.
+//! Precompiles a function's sources before the function runs. The byte code is stored beside the
+//! sources, so that no cold start compiles.
 //!
 //! The compiler reads the tenants' sources, so it runs in its own sandbox: no network, read-only
 //! code, limits and a deadline. Its output is treated as hostile too. It may contain only files of
 //! a known form, beside existing sources and within the limits.
 //!
-//! One run sees one tree, and writes to that tree alone. Other functions may share their trees with
+//! One run sees one tree, and writes only to that tree. Other functions may share their trees with
 //! other accounts. A source can control its compiler's output, so this output must reach only
 //! functions that run that source. If any step fails, the function runs without byte code.
 
@@ -29,16 +29,16 @@ use crate::runtimes::environment::pack_environment;
 use crate::sandbox::driver::{OutputStream, SandboxSpec};
 use crate::sandbox::private::SandboxNetwork;
 
-/// The time limit for a run. The largest packages have some hundred megabytes.
+/// The time limit for a run. The largest packages have a few hundred megabytes.
 const DEADLINE: Duration = Duration::from_secs(60);
 
-/// The most bytes of all files of one run together.
+/// The maximum total size of one run's files, in bytes.
 const BYTES_MAX: u64 = 64 << 20;
 
-/// The most files of one run.
+/// The maximum number of files in one run.
 const FILES_MAX: usize = 20_000;
 
-/// The longest line before a file. The line has the file's length and path.
+/// The maximum length of a file's header line. The line has the file's length and path.
 const LINE_MAX: u64 = 4_200;
 
 const MEMORY_MIB: u32 = 512;
@@ -46,11 +46,12 @@ const CPU_MILLIS: u32 = 500;
 const PIDS_MAX: u32 = 8;
 const TMP_MIB: u32 = 512;
 
-/// The most trees that wait. A tree that finds no room here runs without byte code.
+/// The maximum number of queued trees. A tree that does not fit in the queue runs without byte
+/// code.
 const WAITING_MAX: usize = 256;
 
-/// The most trees remembered as done. When the list is full, it is cleared as a whole, because a
-/// repeated run is cheap.
+/// The maximum number of trees remembered as done. When the list is full, it is cleared as a whole,
+/// because a repeated run is cheap.
 const DONE_MAX: usize = 8_192;
 
 /// The directory of byte code, and the extension of its files.
@@ -76,15 +77,15 @@ pub(crate) struct Compiling {
 
 #[derive(Debug, Default)]
 struct Inner {
-    /// The trees that wait. The references are weak, because an evicted tree needs no byte code.
+    /// The queued trees. The references are weak, because an evicted tree needs no byte code.
     waiting: BTreeMap<Key, Weak<CodeDir>>,
     /// The trees that are done. An entry is valid as long as its tree lives, because a tree that is
-    /// made again has no byte code.
+    /// recreated has no byte code.
     done: BTreeMap<Key, Weak<CodeDir>>,
 }
 
 impl Compiling {
-    /// Notes a package that just arrived on this worker, as far as is known.
+    /// Queues a package that, as far as is known, just arrived on this worker.
     pub(crate) fn want(&self, config: &FunctionConfig, package: &Package) {
         let (Some(runtime), Package::Archive { code, layers }) = (&config.runtime, package) else {
             return;
@@ -123,7 +124,7 @@ impl Compiling {
     }
 
     /// Handles a failure. Errors of the kind `Other` may be temporary, so the tree is compiled when
-    /// it is wanted again.
+    /// it is queued again.
     fn on_failed(&self, key: &Key, error: &io::Error) {
         if error.kind() == io::ErrorKind::Other {
             let mut inner = self.inner.lock().unwrap_or_else(PoisonError::into_inner);
@@ -133,7 +134,7 @@ impl Compiling {
 }
 
 impl Engine {
-    /// Compiles one tree that waits, if there is one. Returns whether there was one.
+    /// Compiles one queued tree, if there is one. Returns whether there was one.
     pub(super) async fn compile_one(&self) -> bool {
         let Some((key, tree)) = self.sources.compiling.next() else {
             return false;
@@ -240,7 +241,7 @@ async fn read(output: Box<dyn OutputStream>, files: &mut Vec<Compiled>) -> io::R
     Ok(())
 }
 
-/// Parses the line before a file. It must have only digits, and an absolute path without control
+/// Parses a file's header line. It must have only digits, and an absolute path without control
 /// characters.
 fn announced(line: &[u8]) -> Option<(u64, PathBuf)> {
     let text = std::str::from_utf8(line).ok()?.strip_suffix('\n')?;
@@ -286,8 +287,8 @@ fn write_synced(
             ready.push((file, place, bytes.len() as u64));
         }
     }
-    // The files are synced before any gets its name. Python fails on byte code that a power loss
-    // has cut off.
+    // The files are synced before any is renamed into place. Python fails on byte code that a power
+    // loss has truncated.
     sync_tree(making)?;
     let mut written = Written::default();
     for (file, place, bytes) in ready {
@@ -302,7 +303,7 @@ fn write_synced(
     Ok(written)
 }
 
-/// Returns the path for a file of byte code, and makes its directory. `inner` must be
+/// Returns the path for a byte code file, and creates its directory. `inner` must be
 /// `DIR/__pycache__/NAME.TAG.pyc`. `DIR/NAME.py` must be a file, and the path to `DIR` must have no
 /// links.
 fn place_of(tree: &Path, inner: &Path) -> io::Result<PathBuf> {

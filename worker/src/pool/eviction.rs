@@ -1,5 +1,5 @@
-//! The room for a new sandbox: memory, and a place with the driver. Idle sandboxes are ended to
-//! make this room. `crate::rules::pool` decides which of them.
+//! Frees capacity for a new sandbox: memory, and a driver slot. Idle sandboxes are evicted to free
+//! it. `crate::rules::pool` decides which ones.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -13,20 +13,20 @@ use super::sandbox::Sandbox;
 use super::version::VersionPool;
 use crate::rules::pool::{Evictable, plan_eviction};
 
-/// The idle sandboxes that can be ended for a new one.
+/// The idle sandboxes that can be evicted for a new one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum GivingWay {
     /// The sandboxes of other versions. The version's own would have served the waiting invocation.
     /// Without this rule, a version that uses all memory would stop its sandboxes between two
     /// invocations.
     OtherVersions,
-    /// The sandboxes of all versions. This is for a sandbox of provisioned concurrency, for which
-    /// the version's other sandboxes do not count.
+    /// The sandboxes of all versions. This is for a provisioned concurrency sandbox, for which the
+    /// version's other sandboxes do not count.
     AllVersions,
 }
 
 impl Engine {
-    /// Reserves memory for a sandbox. Ends idle sandboxes if that is necessary.
+    /// Reserves memory for a sandbox. Evicts idle sandboxes if necessary.
     pub(super) fn reserve(
         &self,
         wanted_by: &Arc<VersionPool>,
@@ -44,20 +44,20 @@ impl Engine {
         Some(hold)
     }
 
-    /// Ends an idle sandbox when the driver is at its limit, so that the next attempt finds a
-    /// place.
+    /// Evicts an idle sandbox when the driver is at its limit, so that the next attempt finds a
+    /// slot.
     pub(super) fn make_place(&self, refused: &Sandbox) {
         let giving_way = if refused.is_provisioned {
             GivingWay::AllVersions
         } else {
             GivingWay::OtherVersions
         };
-        // Each sandbox has at least one megabyte, so this ends one.
+        // Each sandbox has at least one megabyte, so this evicts one.
         self.evict(&refused.pool, giving_way, 0, 1);
     }
 
-    /// Ends idle sandboxes until `needed_mib` are free. Ends none if all of them together would not
-    /// be enough.
+    /// Evicts idle sandboxes until `needed_mib` are free. Evicts none if all of them together would
+    /// not be enough.
     fn evict(
         &self,
         wanted_by: &Arc<VersionPool>,

@@ -66,7 +66,7 @@ fn list(layers: &Path) -> io::Result<Vec<String>> {
         if let Ok(name) = entry.file_name().into_string() {
             names.push(name);
         }
-        // One name above the limit is enough to detect the excess.
+        // One name above the limit is enough to detect that it is exceeded.
         if names.len() > EXTENSIONS_MAX {
             break;
         }
@@ -96,8 +96,8 @@ pub(super) fn specify(names: &[String], env: &[(String, String)]) -> Result<Exte
     })
 }
 
-/// Reads the extensions' output and events until the sandbox has ended. Returns at once if there
-/// are no extensions.
+/// Reads the extensions' output and events until the sandbox has exited. Returns immediately if
+/// there are no extensions.
 pub(super) async fn keep(sandbox: &Sandbox, started: Option<StartedExtensions>) {
     let Some(StartedExtensions { output, processes }) = started else {
         return;

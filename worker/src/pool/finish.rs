@@ -1,5 +1,5 @@
-//! The end of an invocation: its log lines, its metrics and its answer. [`super::sandbox`] decides
-//! when an invocation ends.
+//! Invocation completion: its log lines, its metrics and its response. [`super::sandbox`] decides
+//! when an invocation completes.
 
 use bytes::Bytes;
 use hearth_proto::internal::v1::refused::Reason;
@@ -16,8 +16,8 @@ use crate::rules::report::{EndStatus, Report, end_line};
 use crate::rules::telemetry::event::{Record, ReportFacts, Span};
 use crate::runtime_api::fault::{self, Fault};
 
-/// The shortest time between two reads of the peak memory from the kernel. If the caller wants the
-/// log tail, the peak is always read.
+/// The minimum interval between two reads of the peak memory from the kernel. If the caller wants
+/// the log tail, the peak is always read.
 const PEAK_EVERY_US: u64 = 1_000_000;
 
 /// The result of an invocation.
@@ -27,14 +27,14 @@ struct Resolved {
     ended: Ended,
 }
 
-/// The input for the log lines of an ended invocation.
+/// The input for the log lines of a completed invocation.
 struct Lines<'a> {
     request_id: &'a str,
     trace_id: &'a str,
     duration_us: u64,
     produced_bytes: u64,
     status: EndStatus,
-    /// The time in which the invocation waited for its extensions alone.
+    /// The time in which the invocation waited only for its extensions.
     overhead_us: Option<u64>,
     /// Whether the caller wants the lines.
     is_wanted: bool,
@@ -52,7 +52,7 @@ impl Posted {
 }
 
 impl Sandbox {
-    /// Writes the END and REPORT lines, updates the metrics and sends the answer.
+    /// Writes the END and REPORT lines, updates the metrics and sends the response.
     pub(super) fn finish(&self, current: Current, ending: Ending) {
         let Current {
             invocation,
@@ -83,7 +83,7 @@ impl Sandbox {
         self.log.end_said();
     }
 
-    /// Refuses an invocation that was not begun here. The gateway can send it to another sandbox.
+    /// Rejects an invocation that was not started here. The gateway can send it to another sandbox.
     pub(super) fn refuse(&self, invocation: Invocation, reason: Reason) {
         if reason == Reason::Fenced {
             // The sandbox is still free.
@@ -94,15 +94,15 @@ impl Sandbox {
         invocation.refuse(reason, || self.pool.free());
     }
 
-    /// Sends the answer alone, because the extensions still have work to do.
+    /// Sends only the response, because the extensions still have work to do.
     pub(super) fn answer_early(&self, current: Current, ending: Ending) {
         let duration_us = self.clock.monotonic_us().saturating_sub(current.taken_us);
         let resolved = self.resolve(&current.invocation.request_id, ending);
         self.answer(current.invocation, resolved, duration_us, Vec::new());
     }
 
-    /// Finishes an invocation after its answer. Its extensions are done, or never will be. `status`
-    /// is set if the end differs from the runtime's answer.
+    /// Finishes an invocation after its response. Its extensions are done, or never will be.
+    /// `status` is set if the final outcome differs from the runtime's response.
     pub(super) fn finish_post(&self, mut post: Post, status: Option<EndStatus>) {
         let now = self.clock.monotonic_us();
         let overhead_us = now.saturating_sub(post.runtime_done_us.unwrap_or(now));
@@ -127,7 +127,7 @@ impl Sandbox {
         };
         self.push_lines(lines, now);
         let log_tail = self.log.take_tail();
-        // The permit is released first, so that it is free when the answer arrives.
+        // The permit is released first, so that it is free when the response arrives.
         drop(post.permit);
         if let Some((current, posted)) = post.held {
             let resolved = self.resolve(&post.request_id, Ending::Posted(posted));
@@ -145,7 +145,7 @@ impl Sandbox {
         }
     }
 
-    /// Logs a timeout. Returns its length in ms.
+    /// Logs a timeout. Returns its duration in ms.
     fn say_timeout(&self, request_id: &str) -> u64 {
         let timeout_ms = self.pool.timeout_us() / 1_000;
         let line = fault::timeout_line(self.clock.unix_ms(), request_id, timeout_ms);
@@ -271,7 +271,7 @@ impl Sandbox {
         }
     }
 
-    /// Writes the log lines of an ended invocation.
+    /// Writes the log lines of a completed invocation.
     fn say_over(&self, over: &Lines<'_>, report: &Report<'_>) {
         let done = Record::RuntimeDone {
             request_id: over.request_id,

@@ -1,6 +1,6 @@
 //! The list of a worker's idle sandboxes that are to be frozen soon, with one timer.
 //!
-//! Each sandbox is frozen the same time after it became idle, so the list is always in order. A
+//! Each sandbox is frozen a fixed delay after it became idle, so the list is always in order. A
 //! sandbox that serves invocation after invocation stays on the list, and costs nothing between two
 //! checks. The freeze itself is in [`super::sandbox`].
 
@@ -13,11 +13,11 @@ use tokio::sync::Notify;
 
 use super::sandbox::WeakSandbox;
 
-/// The time span in which due sandboxes are frozen together. The value is Hearth's own, and short
+/// The window in which due sandboxes are frozen together. The value is Hearth-specific, and short
 /// compared with the time until a freeze.
 const TOGETHER: Duration = Duration::from_millis(1);
 
-/// The number of freezes before other tasks get a turn. Each freeze is a write to the kernel.
+/// The number of freezes before yielding to other tasks. Each freeze is a write to the kernel.
 const AT_A_TIME: usize = 16;
 
 /// The list of sandboxes to freeze. A sandbox is on the list once at most, so the number of

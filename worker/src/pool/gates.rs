@@ -52,7 +52,7 @@ impl Gate {
         self.rules.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Notes a change, under the lock that the change was made under.
+    /// Records a change, under the lock that the change was made under.
     fn touch(&self, _rules: &PoolGate) {
         self.changes.gates.note(&self.named, &self.this);
         self.changes.next();
@@ -72,13 +72,13 @@ impl Gate {
 pub(crate) struct HeldPermit {
     gate: Arc<Gate>,
     permit: Option<Permit>,
-    /// The latest start of the invocation, see [`PoolGate::begin_before`].
+    /// The latest start time of the invocation, see [`PoolGate::begin_before`].
     begin_before: Option<MonotonicMs>,
 }
 
 impl HeldPermit {
-    /// Whether an invocation with this permit may begin at this time. Its sandbox may have needed
-    /// long to get ready.
+    /// Whether an invocation with this permit may start at this time. Its sandbox may have taken a
+    /// long time to get ready.
     pub(crate) fn may_begin(&self, at_us: u64) -> bool {
         let at = MonotonicMs(at_us / 1_000);
         self.begin_before.is_none_or(|end| at < end)
@@ -176,7 +176,7 @@ impl Gates {
         Arc::clone(gate)
     }
 
-    /// Takes one permit of the pool. Never waits.
+    /// Acquires one permit of the pool. Never waits.
     pub(crate) fn try_acquire(&self, pool: &PoolKey) -> Result<HeldPermit, NoPermit> {
         // The order is the view, then the clock, then the gate (see `hearth_core::permits`).
         let view = *self.view.read().unwrap_or_else(PoisonError::into_inner);
@@ -207,8 +207,8 @@ impl Gates {
         }
     }
 
-    /// Takes one permit of the first of these pools that has one. Returns whether it is a permit of
-    /// provisioned concurrency.
+    /// Acquires one permit from the first of these pools that has one. Returns whether it is a
+    /// provisioned concurrency permit.
     pub(crate) fn try_acquire_any(&self, pools: &Pools) -> Result<(HeldPermit, bool), NoPermit> {
         if let Some(provisioned) = &pools.provisioned
             && let Ok(permit) = self.try_acquire(provisioned)
@@ -258,8 +258,8 @@ impl Gates {
         self.with_session(|session, now| session.on_reply(reply, now));
     }
 
-    /// Closes all gates, because this worker ends. Returns the permits that are still in use. The
-    /// leader can take back the rest.
+    /// Closes all gates, because this worker is shutting down. Returns the permits that are still
+    /// in use. The leader can reclaim the rest.
     pub(crate) fn give_back(&self) -> Vec<ShrinkAnswer> {
         let gates = self.all();
         let answers = gates.iter().map(|gate| {

@@ -1,16 +1,16 @@
 //! The history of a version's invocations. It determines how many sandboxes to keep and which to
-//! end. The rules are in `crate::rules::scaling`.
+//! terminate. The rules are in `crate::rules::scaling`.
 
 use hearth_core::ids::MonotonicMs;
 
 use crate::rules::pool::PoolCounts;
 use crate::rules::scaling::{Arrivals, Concurrency, HORIZON_MS, Keep, keep, prewarm_due, worth};
 
-/// The assumed time of a cold start before one was measured, in microseconds.
+/// The assumed duration of a cold start before one was measured, in microseconds.
 const COLD_START_US: u64 = 200_000;
 
-/// The time without an invocation after which the history of a version is useless. It lasts through
-/// a night. The value is Hearth's own.
+/// The time without an invocation after which the history of a version is useless. It is long
+/// enough to span a night. The value is Hearth-specific.
 const KNOWN_MS: u64 = 24 * 3_600_000;
 
 /// The history of one version. It takes about 2 KB.
@@ -21,9 +21,9 @@ pub(super) struct History {
     /// The number of wanted sandboxes at the last check.
     wanted: u32,
     cold_start_us: u64,
-    /// The time of the last init phase.
+    /// The duration of the last init phase.
     last_us: Option<u64>,
-    /// Whether a sandbox was made in advance for the next expected invocation.
+    /// Whether a sandbox was prewarmed for the next expected invocation.
     is_warmed: bool,
 }
 
@@ -41,31 +41,31 @@ impl Default for History {
 }
 
 impl History {
-    /// Notes that an invocation arrived.
+    /// Records that an invocation arrived.
     pub(super) fn on_arrival(&mut self, now: MonotonicMs) {
         self.arrivals.on_arrival(now);
         self.is_warmed = false;
     }
 
     /// Whether the last invocation was so long ago that this history can be dropped. The history
-    /// began at `since`.
+    /// started at `since`.
     pub(super) fn is_stale(&self, since: MonotonicMs, now: MonotonicMs) -> bool {
         let quiet_ms = self.arrivals.quiet_ms(now);
         quiet_ms.unwrap_or_else(|| now.since(since)) > KNOWN_MS
     }
 
-    /// Notes the number of busy sandboxes.
+    /// Records the number of busy sandboxes.
     pub(super) fn on_busy(&mut self, busy: u32, now: MonotonicMs) {
         self.concurrency.on_busy(busy, now);
     }
 
-    /// Notes the time of a cold start, in a moving average over about four.
+    /// Records the duration of a cold start, in a moving average over about four starts.
     pub(super) fn on_cold_start(&mut self, took_us: u64) {
         self.cold_start_us = (3 * self.cold_start_us + took_us) / 4;
         self.last_us = Some(took_us);
     }
 
-    /// Returns the time of the last init phase, if there was one.
+    /// Returns the duration of the last init phase, if there was one.
     pub(super) fn last_us(&self) -> Option<u64> {
         self.last_us
     }
@@ -81,16 +81,15 @@ impl History {
         let have = counts.busy.saturating_add(counts.idle);
         self.wanted = self.concurrency.wanted(have);
         let mut keep_alive = self.arrivals.keep_alive(idle_limit_ms);
-        // A sandbox that was made in advance has not been used. It waits for as long as the
-        // invocation may still come.
+        // A prewarmed sandbox has not been used. It waits for as long as the invocation may still
+        // come.
         if !self.is_warmed {
             keep_alive.idle_ms = self.arrivals.after_use_ms(keep_alive);
         }
         keep(self.wanted, counts.busy, keep_alive, idle_limit_ms)
     }
 
-    /// Whether to make a sandbox in advance now. This is true only once in each pause between
-    /// invocations.
+    /// Whether to prewarm a sandbox now. This is true only once in each pause between invocations.
     pub(super) fn prewarm(&mut self, idle_limit_ms: u64, now: MonotonicMs) -> bool {
         let Some(quiet_ms) = self.arrivals.quiet_ms(now) else {
             return false;

@@ -1,7 +1,7 @@
 //! The identity token of a function's role. Its sandboxes find it in a file that an environment
-//! variable names, as pods of AWS do.
+//! variable names, as pods on AWS do.
 //!
-//! On the host the file is in memory alone. All sandboxes with the same credentials share one file,
+//! On the host the file is only in memory. All sandboxes with the same credentials share one file,
 //! which is removed with the last of them. A token lasts as long as the credentials, and sandboxes
 //! retire before that.
 
@@ -45,8 +45,8 @@ impl Drop for TokenFile {
 }
 
 impl TokenFiles {
-    /// Removes the old contents of `base` and uses this directory. It must be on a file system in
-    /// memory, for this worker alone. Files of an earlier life are useless.
+    /// Removes the old contents of `base` and uses this directory. It must be on an in-memory file
+    /// system, and exclusive to this worker. Files from an earlier process are useless.
     pub(crate) fn new(base: PathBuf) -> Self {
         let _ = fs::remove_dir_all(&base);
         Self { base }

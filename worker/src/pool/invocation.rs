@@ -1,4 +1,4 @@
-//! An invocation on the worker, and the ways to answer it. [`super::sandbox`] runs it.
+//! An invocation on the worker, and the ways to respond to it. [`super::sandbox`] runs it.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use crate::invoke::outbox::{Outbox, Outcome, Received};
 use crate::invoke::parts::{Parts, Window};
 use crate::pool::gates::HeldPermit;
 
-/// An accepted invocation. It holds its permit until it is answered. Its sandbox can keep the
+/// An accepted invocation. It holds its permit until its response is sent. Its sandbox can keep the
 /// permit for longer.
 #[derive(Debug)]
 pub(crate) struct Invocation {
@@ -35,7 +35,7 @@ pub(crate) struct Invocation {
     pub(crate) log_tail: bool,
     /// The permit, released when this value is dropped. `None` once the sandbox has it.
     pub(crate) permit: Option<HeldPermit>,
-    /// The receiver of the answer.
+    /// The receiver of the response.
     pub(crate) reply: Reply,
 }
 
@@ -51,19 +51,19 @@ pub(crate) struct Delivery {
     pub(crate) payload: Bytes,
 }
 
-/// The receiver of the answer. An answer consumes it.
+/// The destination of the response. Responding consumes it.
 #[derive(Debug)]
 pub(crate) struct Reply {
     pub(crate) outbox: Arc<Outbox>,
     pub(crate) id: u64,
     /// The counter for this invocation and others like it.
     pub(crate) received: Received,
-    /// The window of a caller that accepts the answer in parts.
+    /// The flow-control window of a caller that accepts a streamed response.
     pub(crate) window: Option<Arc<Window>>,
 }
 
 impl Reply {
-    /// Returns the channel for the parts of a streamed answer, if the caller accepts parts.
+    /// Returns the channel for the parts of a streamed response, if the caller accepts parts.
     pub(crate) fn parts(&self) -> Option<Parts> {
         let window = Arc::clone(self.window.as_ref()?);
         Some(Parts {
@@ -88,19 +88,19 @@ impl Invocation {
         }
     }
 
-    /// Sends the answer. The function ran, or failed in a way that the caller must see.
+    /// Sends the response. The function ran, or failed in a way that the caller must see.
     pub(crate) fn answer(self, outcome: Outcome) {
         let Self { permit, reply, .. } = self;
         if planted::is(Bug::PermitLeaked) && !outcome.function_error.is_empty() {
             std::mem::forget(permit);
             return reply.outbox.respond(reply.id, outcome);
         }
-        // The permit is released first, so that it is free when the answer arrives.
+        // The permit is released first, so that it is free when the response arrives.
         drop(permit);
         reply.outbox.respond(reply.id, outcome);
     }
 
-    /// Refuses the invocation. The function did not get the event, so the gateway can send it to
+    /// Rejects the invocation. The function did not get the event, so the gateway can send it to
     /// another sandbox.
     pub(crate) fn refuse(self, reason: Reason, idle: impl FnOnce() -> u32) {
         let Self { permit, reply, .. } = self;

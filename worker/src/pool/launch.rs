@@ -1,6 +1,6 @@
-//! The task that makes and runs one sandbox. It gets the code, the runtime pack and the driver's
+//! The task that creates and runs one sandbox. It gets the code, the runtime pack and the driver's
 //! sandbox. Then it serves the Runtime API, the output and the deadlines until the last process has
-//! ended. [`super::sandbox`] handles the events.
+//! exited. [`super::sandbox`] handles the events.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -36,15 +36,15 @@ use crate::sandbox::hosts::HOST_NAME;
 use crate::sandbox::private::SandboxNetwork;
 use crate::vpc::Lease;
 
-/// The longest wait for sandboxes to end when the worker stops.
+/// The maximum wait for sandboxes to exit when the worker stops.
 pub(super) const STOP_LIMIT: Duration = Duration::from_secs(10);
 
-/// The longest wait for sandboxes to end by themselves: the longest shutdown phase, and some time
+/// The maximum wait for sandboxes to exit by themselves: the longest shutdown phase, plus some time
 /// for the kernel.
 pub(super) const END_LIMIT: Duration = Duration::from_micros(shutdown::LONGEST_US + 500_000);
 
 /// The time after which an init phase no longer blocks the start of other sandboxes. The value is
-/// Hearth's own. It is longer than most init phases that compute. It is far shorter than one that
+/// Hearth-specific. It is longer than most CPU-bound init phases. It is far shorter than one that
 /// waits, which may take the function's timeout.
 const START_SLOT_LIMIT: Duration = Duration::from_secs(1);
 
@@ -54,22 +54,21 @@ const START_SLOT_LIMIT: Duration = Duration::from_secs(1);
 const IMAGE_WAIT: Duration = Duration::from_secs(30);
 
 /// The time that a sandbox waits for an image that came too late for an earlier sandbox. A registry
-/// that refuses the image has answered by then.
+/// that denies the image has responded by then.
 const LATE_IMAGE_LIMIT: Duration = Duration::from_secs(1);
 
-/// The time for which the Runtime API and the output stay open after the last process. The pipes
-/// may still have data.
+/// The time for which the Runtime API and the output stay open after the last process exits. The
+/// pipes may still have data.
 const LAST_WORDS: Duration = Duration::from_millis(500);
 
-/// A place among the starting sandboxes. A sandbox for provisioned concurrency also has a place in
-/// the half for its kind.
+/// A slot for a starting sandbox. A provisioned concurrency sandbox also holds a slot from the half
+/// available to its kind.
 pub(super) type StartSlot = (OwnedSemaphorePermit, Option<OwnedSemaphorePermit>);
 
 /// The resources that are held until no process runs in a sandbox.
 type Held = (Package, Option<Arc<RoleCredentials>>, Option<Lease>);
 
-/// Runs a sandbox from its start to its end. `traceparent` is from the invocation that waits for
-/// it.
+/// Runs a sandbox from start to exit. `traceparent` is from the invocation that waits for it.
 pub(super) async fn launch(engine: Arc<Engine>, sandbox: Arc<Sandbox>, traceparent: String) {
     let span = info_span!("sandbox", id = sandbox.id.0, version = %sandbox.pool.key);
     let phase = joined(
@@ -87,7 +86,7 @@ pub(super) async fn launch(engine: Arc<Engine>, sandbox: Arc<Sandbox>, tracepare
             kept.instrument(span).await;
         }
         Err(LaunchError::Fault(fault)) => {
-            // The sandbox is treated as if it had started and failed at once.
+            // The sandbox is treated as if it had started and failed immediately.
             if let Ok(slot) = Arc::clone(&engine.starts.slots).acquire_owned().await {
                 sandbox.on_spawned((slot, None), 0, 0);
             }
@@ -121,7 +120,8 @@ async fn make(
     sandbox: &Arc<Sandbox>,
     traceparent: &str,
 ) -> Result<(StartedSandbox, Held), LaunchError> {
-    // The address may need the controllers, so the sandbox must not have a start slot meanwhile.
+    // Leasing the address may need the controllers, so the sandbox must not hold a start slot
+    // meanwhile.
     let wanted = async {
         let lease = lease(engine, sandbox).await?;
         Ok((lease, code_and_slot(engine, sandbox).await?))
@@ -201,7 +201,7 @@ async fn start_slot(engine: &Engine, sandbox: &Sandbox) -> Result<StartSlot, Lau
 }
 
 /// Gets the image within a time limit, because the sandbox holds its memory while it waits. After
-/// the limit the pull goes on without the sandbox.
+/// the limit the pull continues without the sandbox.
 async fn fetch_image(engine: &Engine, sandbox: &Sandbox) -> Result<Package, LaunchError> {
     let is_late = &sandbox.pool.is_image_late;
     let limit = image_wait(sandbox.is_provisioned, is_late.load(Ordering::Relaxed));
@@ -244,7 +244,7 @@ async fn fetch(engine: &Engine, sandbox: &Sandbox) -> Result<Package, LaunchErro
     Ok(package)
 }
 
-/// Returns the credentials of the function's role, if there are any. The sandbox begins no more
+/// Returns the credentials of the function's role, if there are any. The sandbox starts no more
 /// invocations when they are about to expire.
 fn credentials(engine: &Engine, sandbox: &Sandbox) -> Option<Arc<RoleCredentials>> {
     let (key, version) = (&sandbox.pool.key, &sandbox.pool.version);
@@ -265,14 +265,14 @@ async fn lease(engine: &Engine, sandbox: &Sandbox) -> Result<Option<Lease>, Laun
         return Ok(None);
     };
     let leased = engine.sources.interfaces.lease(&sandbox.pool.key, &config);
-    // Most functions have no VPC, and their tasks need no room for this future.
+    // Most functions have no VPC, and boxing keeps this future out of their tasks.
     Box::pin(leased).await.map(Some).map_err(|detail| {
         let reason = Reason::NotRunnable;
         LaunchError::Platform(StartRefusal { reason, detail })
     })
 }
 
-/// Hands the running process to the sandbox.
+/// Attaches the running process to the sandbox.
 fn accept(
     engine: &Engine,
     sandbox: &Arc<Sandbox>,
@@ -287,13 +287,13 @@ fn accept(
         }
         Ok(started)
     } else {
-        // The control is dropped, which kills the process.
+        // The control handle is dropped, which kills the process.
         Err(LaunchError::Stopped)
     }
 }
 
 /// Reports that the sandbox will soon be idle, because its program runs or is about to. No
-/// invocation waits for a sandbox of provisioned concurrency.
+/// invocation waits for a provisioned concurrency sandbox.
 fn report_soon_idle(engine: &Engine, sandbox: &Sandbox) {
     if !sandbox.is_provisioned {
         let starting = engine.starts.slots_total - engine.starts.slots.available_permits();
@@ -312,15 +312,15 @@ async fn specify(
     // If the catalog has dropped the version in the meantime, the version has no more requirements.
     let found = engine.sources.catalog.find(key);
     // The variables of the pool's version may still be encrypted. The controllers may have lacked
-    // the key when the version was made.
+    // the key when the version was created.
     let known = found.as_ref().map(|found| &found.version);
     let version = known.unwrap_or(&sandbox.pool.version);
     let config = &version.config;
     let place = found
         .as_ref()
         .and_then(|f| f.version.config.place.as_deref());
-    // Gateways ask only workers of the version's capacity provider. But a gateway may not know of a
-    // change yet.
+    // Gateways send requests only to workers of the version's capacity provider. But a gateway may
+    // not know of a change yet.
     let misplaced = place.filter(|place| !place.selector.selects(&engine.settings.labels));
     let requested = found.as_ref().map(|found| found.requested.clone());
     let requested = requested.unwrap_or_default();
@@ -381,7 +381,7 @@ async fn specify(
     Ok((spec, program.base))
 }
 
-/// Serves the sandbox and watches its deadlines until its last process has ended.
+/// Serves the sandbox and watches its deadlines until its last process has exited.
 async fn keep(engine: &Engine, sandbox: &Arc<Sandbox>, started: StartedSandbox, held: Held) {
     let StartedSandbox {
         runtime_api,

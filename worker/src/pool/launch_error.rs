@@ -1,4 +1,5 @@
-//! The reasons why a sandbox was not made, and the texts that callers of its function get.
+//! The reasons why a sandbox could not be created, and the messages returned to its function's
+//! callers.
 
 use hearth_proto::internal::v1::start_refused::Reason;
 use tracing::warn;
@@ -8,18 +9,18 @@ use crate::code::CodeError;
 use crate::runtime_api::fault::{Fault, errno_text};
 use crate::sandbox::driver::DriverError;
 
-/// The reason why a sandbox was not made.
+/// The reason why a sandbox could not be created.
 pub(super) enum LaunchError {
-    /// A fault of the function. It is kept as an init error.
+    /// A failure caused by the function. It is stored as an init error.
     Fault(Fault),
-    /// A fault of the worker. There is no sandbox, and the gateways get the reason.
+    /// A failure caused by the worker. There is no sandbox, and the gateways get the reason.
     Platform(StartRefusal),
     /// The sandbox was stopped in the meantime.
     Stopped,
 }
 
-/// Returns the refusal for missing code. The function's callers see its text, so it must not name
-/// the worker's files.
+/// Returns the rejection for missing code. The function's callers see its message, so it must not
+/// name the worker's files.
 pub(super) fn without_code(error: &CodeError) -> StartRefusal {
     StartRefusal {
         reason: Reason::NotRunnable,
@@ -27,7 +28,7 @@ pub(super) fn without_code(error: &CodeError) -> StartRefusal {
     }
 }
 
-/// Returns whether the function or the worker caused an error of the driver.
+/// Returns whether the function or the worker caused a driver error.
 pub(super) fn driver_fault(error: &DriverError) -> LaunchError {
     let platform = |reason| {
         let detail = error.to_string();

@@ -9,14 +9,14 @@ use std::sync::atomic::{AtomicU64, Ordering};
 pub(crate) struct Memory {
     total_mib: u64,
     reserved_mib: AtomicU64,
-    /// The memory of idle sandboxes, which can be ended. The value is from the last check of each
+    /// The memory of idle sandboxes, which can be evicted. The value is from the last check of each
     /// version.
     idle_mib: AtomicU64,
     /// The time of the last read of a sandbox's memory use from the kernel, in microseconds.
     peak_read_us: AtomicU64,
 }
 
-/// The shortest time between two reads of a sandbox's memory use on the whole worker, where no
+/// The minimum interval between two reads of a sandbox's memory use on the whole worker, where no
 /// caller waits for the value. The kernel adds up the value from all CPUs. With many functions that
 /// would cost more than any other part of an invocation.
 const PEAK_EVERY_US: u64 = 10_000;
@@ -43,7 +43,7 @@ impl Memory {
             .saturating_sub(self.reserved_mib.load(Ordering::Acquire))
     }
 
-    /// Returns the memory of idle sandboxes, which are ended when a start needs it.
+    /// Returns the memory of idle sandboxes, which are evicted when a start needs it.
     pub(crate) fn idle_mib(&self) -> u64 {
         self.idle_mib.load(Ordering::Acquire)
     }

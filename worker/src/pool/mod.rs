@@ -1,6 +1,6 @@
 //! The sandboxes of this worker: the admission of invocations, cold starts within the limits for
-//! memory and starts, and the sandboxes' end. The rules are in `crate::rules::{pool,
-//! sandbox}` and `hearth_core::permits`. The gateways' frames are in [`crate::invoke`].
+//! memory and starts, and sandbox termination. The rules are in `crate::rules::{pool, sandbox}` and
+//! `hearth_core::permits`. The gateways' frames are in [`crate::invoke`].
 
 pub(crate) mod changes;
 pub(crate) mod compile;
@@ -51,8 +51,8 @@ use prepared_pool::PreparedPool;
 use sandbox::Sandbox;
 use version::{Taken, VersionPool};
 
-/// The most sandboxes that one frame can request. The value is Hearth's own, and equals AWS's
-/// scale-out of 1,000 per 10 s and function.
+/// The maximum number of sandboxes that one frame can request. The value is Hearth-specific, and
+/// equals AWS's scale-out of 1,000 per 10 s per function.
 const START_MAX: u32 = 1_000;
 
 /// The shared state of the invoke path, for all streams.
@@ -72,7 +72,7 @@ pub(crate) struct Engine {
     pub(crate) versions: Versions,
 }
 
-/// A permit and a sandbox, taken in one step.
+/// A permit and a sandbox, acquired together.
 #[derive(Debug)]
 pub(crate) struct Admitted {
     pub(crate) permit: HeldPermit,
@@ -80,7 +80,7 @@ pub(crate) struct Admitted {
     taken: Taken,
 }
 
-/// The reason why an invocation is not begun.
+/// The reason why an invocation is not started.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct NotAdmitted {
     pub(crate) reason: Reason,
@@ -158,7 +158,7 @@ impl Engine {
         self.shared.changes.next();
     }
 
-    /// Takes a permit and a free sandbox. Never waits.
+    /// Acquires a permit and a free sandbox. Never waits.
     pub(crate) fn admit(&self, key: &VersionKey) -> Result<Admitted, NotAdmitted> {
         let refuse = |reason, idle| NotAdmitted { reason, idle };
         if self.is_draining() {
@@ -241,7 +241,7 @@ impl Engine {
         self.begin(pool, memory, Some(invocation), traceparent, false);
     }
 
-    /// Begins up to `count` cold starts. Returns the number, or the reason if not even one is
+    /// Initiates up to `count` cold starts. Returns the number, or the reason if not even one is
     /// possible.
     pub(crate) fn start(
         self: &Arc<Self>,
@@ -307,8 +307,8 @@ impl Engine {
             .spawn(launch::launch(Arc::clone(self), sandbox, traceparent));
     }
 
-    /// Cleans up once a second. Ends sandboxes that are not worth keeping, starts sandboxes for
-    /// expected invocations, and removes the pools of versions that the catalog no longer has.
+    /// Cleans up once a second. Terminates sandboxes that are not worth keeping, starts sandboxes
+    /// for expected invocations, and removes the pools of versions that the catalog no longer has.
     pub(crate) fn sweep(self: &Arc<Self>) {
         let mut unused = Vec::new();
         self.logs.observe(&self.metrics);
@@ -325,9 +325,9 @@ impl Engine {
             if is_expected && is_kept {
                 self.prewarm(&pool);
             }
-            // The pool of a tenant that is no longer served can go, like that of a deleted version.
-            // The number of tenants is unlimited. So is the number of published versions that were
-            // replaced.
+            // The pool of a tenant that is no longer served can be removed, like that of a deleted
+            // version. The number of tenants is unlimited. So is the number of published versions
+            // that were replaced.
             let is_over = !is_wanted || pool.key.tenant.is_some() || pool.is_stale();
             if is_over && pool.is_empty() {
                 unused.push(pool.key.clone());
@@ -363,7 +363,7 @@ impl Engine {
         running
     }
 
-    /// Makes a sandbox before an invocation waits for it. Uses only free memory, and does nothing
+    /// Creates a sandbox before an invocation waits for it. Uses only free memory, and does nothing
     /// while the worker stops.
     fn prewarm(self: &Arc<Self>, pool: &Arc<VersionPool>) {
         if self.condition.draining.load(Ordering::Acquire) {
@@ -380,8 +380,8 @@ impl Engine {
         u32::try_from(self.metrics.sandboxes.get()).unwrap_or(0)
     }
 
-    /// Whether no work is under way. A function or extension that works on after its answer still
-    /// has its permit, so this counts as work.
+    /// Whether no work is in progress. A function or extension that keeps working after its
+    /// response still has its permit, so this counts as work.
     pub(crate) fn is_calm(&self) -> bool {
         self.metrics.in_flight.get() == 0 && self.gates.are_unused()
     }
@@ -422,7 +422,7 @@ pub(crate) fn give_back(pool: &VersionPool, taken: Taken) {
     match taken {
         Taken::Warm(sandbox) => pool.on_given_back(sandbox.id),
         // This sandbox does not return to the pool, because the invocation that it was kept for did
-        // not come.
+        // not arrive.
         Taken::InitError(sandbox) => sandbox.stop(),
         Taken::Nothing => {}
     }

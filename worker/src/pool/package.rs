@@ -20,7 +20,7 @@ use crate::sandbox::driver::Mount;
 /// The path of the layers in the sandbox.
 pub(super) const LAYERS_TARGET: &str = "/opt";
 
-/// The longest wait for an image where no other work is delayed. It is enough for 10 GB at 6 MB a
+/// The maximum wait for an image where no other work is delayed. It is enough for 10 GB at 6 MB a
 /// second.
 pub(crate) const IMAGE_LIMIT: Duration = Duration::from_secs(30 * 60);
 
@@ -47,16 +47,16 @@ pub(super) struct Program {
     pub(super) argv: Vec<String>,
     pub(super) env: Vec<(String, String)>,
     pub(super) cwd: PathBuf,
-    /// The base from which its sandbox can be made. `None` for an image.
+    /// The base from which its sandbox can be created. `None` for an image.
     pub(super) base: Option<Base>,
 }
 
 /// The reason why there is no program.
 #[derive(Debug)]
 pub(super) enum ProgramError {
-    /// A fault of the function.
+    /// A failure caused by the function.
     Fault(Fault),
-    /// A fault of the worker.
+    /// A failure caused by the worker.
     Platform(String),
 }
 
@@ -106,7 +106,7 @@ impl Package {
         }
     }
 
-    /// Returns the program to start. `facts` are the facts for its environment.
+    /// Returns the program to start. `facts` are the inputs for its environment.
     pub(super) async fn program(
         &self,
         runtimes: &Runtimes,
@@ -152,7 +152,7 @@ fn archive(
         .argv(handler, &mounts, config.memory_mib)
         .map_err(|error| match error {
             EntryError::Missing(text) => ProgramError::Fault(Fault::InvalidEntrypoint(text)),
-            // The code is for another kind of machine, and another worker may be one.
+            // The code is for another kind of machine, which another worker may be.
             EntryError::Foreign(text) => ProgramError::Platform(text),
         })?;
     let env = environment(facts, Origin::Pack(&pack.manifest));
@@ -171,8 +171,8 @@ fn archive(
     })
 }
 
-/// Returns the program that starts the runtime, if the function names one. AWS supports this for no
-/// OS-only runtime and for no image.
+/// Returns the program that starts the runtime, if the function names one. AWS does not support
+/// this for OS-only runtimes or images.
 pub(super) fn wrapper<'a>(runtime: &str, env: &'a [(String, String)]) -> Option<&'a str> {
     let named = env.iter().find(|(name, _)| name == EXEC_WRAPPER);
     let path = named.map(|(_, path)| path.as_str());

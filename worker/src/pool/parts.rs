@@ -1,4 +1,4 @@
-//! The parts of the worker's [`Engine`](super::Engine), by their purpose.
+//! The components of the worker's [`Engine`](super::Engine), grouped by purpose.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, AtomicU64};
@@ -26,10 +26,11 @@ use crate::runtimes::Runtimes;
 use crate::sandbox::driver::Driver;
 use crate::vpc::Interfaces;
 
-/// The most refused starts that wait for a gateway. Further ones are dropped, and occur again.
+/// The maximum number of start rejections queued for a gateway. Further ones are dropped, and recur
+/// later.
 const REFUSALS: usize = 64;
 
-/// The facts that do not change while the worker runs.
+/// The settings that do not change while the worker runs.
 #[derive(Debug)]
 pub(crate) struct Settings {
     /// The labels by which capacity providers select this worker.
@@ -41,7 +42,7 @@ pub(crate) struct Settings {
     pub(crate) freeze_after_us: u64,
 }
 
-/// The parts that sandboxes are made from.
+/// The inputs from which sandboxes are created.
 #[derive(Debug)]
 pub(crate) struct Sources {
     pub(crate) driver: Arc<dyn Driver>,
@@ -54,7 +55,7 @@ pub(crate) struct Sources {
     pub(crate) interfaces: Interfaces,
 }
 
-/// The parts that the pools of all versions share.
+/// The components that the pools of all versions share.
 #[derive(Clone, Debug)]
 pub(crate) struct Shared {
     pub(crate) clock: SharedClock,
@@ -68,9 +69,10 @@ pub(crate) struct Shared {
 pub(crate) struct Starts {
     pub(crate) slots: Arc<Semaphore>,
     pub(crate) slots_total: usize,
-    /// Half of the start slots, for sandboxes of provisioned concurrency. No invocation waits for
-    /// these sandboxes, and after a restart the worker may have to make hundreds of them. Gateways
-    /// request no start on a worker without free slots, so the other half stays free for them.
+    /// Half of the start slots, for provisioned concurrency sandboxes. No invocation waits for
+    /// these sandboxes, and after a restart the worker may have to create hundreds of them.
+    /// Gateways request no start on a worker without free slots, so the other half stays free for
+    /// them.
     pub(crate) kept_slots: Arc<Semaphore>,
     /// The failed starts, for all gateways.
     pub(crate) refusals: broadcast::Sender<pb::StartRefused>,
@@ -89,7 +91,7 @@ impl Starts {
     }
 }
 
-/// The condition of the worker, which gateways learn of.
+/// The worker's status, which is reported to gateways.
 #[derive(Debug)]
 pub(crate) struct Condition {
     /// Whether this process is stopping.
@@ -101,12 +103,12 @@ pub(crate) struct Condition {
     pub(crate) cpus: Cpus,
 }
 
-/// The work that must end before the worker does.
+/// The tasks that must complete before the worker exits.
 #[derive(Debug, Default)]
 pub(crate) struct Work {
     /// The tasks that launch and run sandboxes.
     pub(crate) tasks: TaskTracker,
-    /// The signal that ends every wait for code.
+    /// The signal that cancels every wait for code.
     pub(crate) stopping: CancellationToken,
     /// The sandboxes with running processes.
     pub(crate) kept_alive: TaskTracker,

@@ -1,6 +1,6 @@
-//! The prepared pool: sandboxes that are made before any invocation needs them. They are complete
-//! except for the code. Each is empty or has a stem cell of the runtime.
-//! `crate::rules::prepared_pool` decides how many of each kind there are. The driver makes them
+//! The prepared pool: sandboxes that are created before any invocation needs them. They are
+//! complete except for the code. Each is empty or has a pre-started runtime process (a stem cell).
+//! `crate::rules::prepared_pool` decides how many of each kind there are. The driver creates them
 //! ([`Prepared`]).
 
 use std::collections::{BTreeMap, VecDeque};
@@ -48,10 +48,10 @@ const EVERY: Duration = Duration::from_secs(1);
 /// The time between two checks while sandboxes are starting. Starts have priority.
 const BUSY_PAUSE: Duration = Duration::from_millis(20);
 
-/// The pause after a failure. It doubles up to 64 times this value.
+/// The backoff after a failure. It doubles up to 64 times this value.
 const PAUSE_MS: u64 = 1_000;
 
-/// The most kinds that are remembered. A new kind replaces the least wanted one.
+/// The maximum number of tracked kinds. A new kind replaces the least requested one.
 const KINDS_MAX: usize = 64;
 
 /// The name of a kind: a runtime, and the program that waits. An empty sandbox has no program.
@@ -59,15 +59,15 @@ const KINDS_MAX: usize = 64;
 struct Id {
     runtime: String,
     argv: Vec<String>,
-    /// The place in memory of the interface that the sandboxes are linked to. The group's weak
-    /// reference keeps other interfaces from that place.
+    /// The memory address of the interface that the sandboxes are linked to. The group's weak
+    /// reference prevents other interfaces from reusing that address.
     interface: Option<usize>,
 }
 
 /// An interface in a private network, if it still exists.
 type Interface = Weak<dyn PrivateInterface>;
 
-/// The base from which a function's sandbox can be made.
+/// The base from which a function's sandbox can be created.
 #[derive(Debug, Clone)]
 pub(crate) struct Base {
     pub(crate) runtime: String,
@@ -122,7 +122,7 @@ impl PreparedPool {
         self.used_mib.store(used, Ordering::Relaxed);
     }
 
-    /// Takes a sandbox of a kind, and notes the demand for it.
+    /// Takes a sandbox of a kind, and records the demand for it.
     fn take(
         &self,
         base: &Base,
@@ -161,8 +161,8 @@ impl PreparedPool {
         self.taken.notify_one();
     }
 
-    /// Ends the prepared sandboxes that do not fit into `free_mib`, the memory that no other
-    /// sandbox has.
+    /// Terminates the prepared sandboxes that do not fit into `free_mib`, the memory that no other
+    /// sandbox has reserved.
     pub(super) fn yield_to(&self, free_mib: u64, now: MonotonicMs) {
         let excess = self
             .used_mib
@@ -184,7 +184,7 @@ impl PreparedPool {
         drop(ended);
     }
 
-    /// Ends all prepared sandboxes.
+    /// Terminates all prepared sandboxes.
     pub(super) fn clear(&self) {
         let all = std::mem::take(&mut *self.groups());
         self.used_mib.store(0, Ordering::Relaxed);
@@ -206,7 +206,7 @@ impl Group {
         }
     }
 
-    /// Whether the interface of the sandboxes has ended.
+    /// Whether the sandboxes' interface no longer exists.
     fn is_cut_off(&self) -> bool {
         let interface = self.interface.as_ref();
         interface.is_some_and(|interface| interface.strong_count() == 0)
@@ -254,7 +254,7 @@ fn is_usual(spec: &SandboxSpec) -> bool {
 }
 
 impl Engine {
-    /// Starts a sandbox. Uses the prepared one if there is one, and otherwise makes it now.
+    /// Starts a sandbox. Uses the prepared one if there is one, and otherwise creates it now.
     pub(super) async fn start_sandbox(
         &self,
         spec: SandboxSpec,
@@ -288,7 +288,7 @@ impl Engine {
             SandboxNetwork::Private(interface, _) => Some(Arc::downgrade(interface)),
             SandboxNetwork::Default | SandboxNetwork::Isolated => None,
         };
-        // A sandbox that is linked to the interface already starts 2 ms sooner.
+        // A sandbox that is already linked to the interface starts 2 ms sooner.
         let take = |kind: (&[String], u64)| {
             let take = |interface| self.prepared_pool.take(base, kind, interface, now);
             let linked = interface.as_ref().and_then(|own| take(Some(own)));
@@ -335,12 +335,12 @@ impl Engine {
         self.prepared_pool.clear();
     }
 
-    /// Whether any sandbox is being made or is in its init phase.
+    /// Whether any sandbox is being created or is in its init phase.
     fn is_starting(&self) -> bool {
         self.starts.slots.available_permits() < self.starts.slots_total
     }
 
-    /// Returns the next kind to make. Ends the sandboxes that are no longer wanted.
+    /// Returns the next kind to create. Terminates the sandboxes that are no longer wanted.
     fn next_to_make(&self) -> Option<(Id, Arc<Pack>, Option<Interface>)> {
         let now = MonotonicMs(self.seams.clock.monotonic_ms());
         let packs = self.sources.runtimes.readable();
@@ -406,7 +406,7 @@ impl Engine {
         };
         let making = async {
             let mut prepared = self.sources.driver.prepare(spec).await?;
-            // If the interface has ended, no start asks for this kind any more.
+            // If the interface is gone, no start requests this kind any more.
             if let Some(interface) = interface.as_ref().and_then(Weak::upgrade) {
                 prepared.link(&*interface).await?;
             }

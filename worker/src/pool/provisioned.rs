@@ -1,6 +1,6 @@
 //! Provisioned concurrency. The worker's share of a version's pool is the number of sandboxes that
-//! it keeps initialised. These are made before any invocation needs them, and made again when they
-//! end. They are never ended for their memory or their age.
+//! it keeps initialised. These are created before any invocation needs them, and recreated when
+//! they exit. They are never evicted for memory or age.
 
 use std::collections::HashSet;
 use std::sync::atomic::Ordering;
@@ -16,18 +16,19 @@ use crate::rules::pool::KeptCounts;
 
 /// AWS's reason when the function's init phase fails.
 pub(super) const INIT_FAILURE: &str = "FUNCTION_ERROR_INIT_FAILURE";
-/// The reason when the worker could not make a sandbox.
+/// The reason when the worker could not create a sandbox.
 pub(super) const NOT_STARTED: &str = "An execution environment could not be started.";
-/// The reason when other sandboxes have all the memory.
+/// The reason when other sandboxes hold all the memory.
 const NO_MEMORY: &str = "No memory is free for another execution environment.";
 
-/// The pause before a sandbox is made again after a failed attempt. It doubles up to the longest.
+/// The backoff before a sandbox is recreated after a failed attempt. It doubles up to the maximum.
 const PAUSE_MIN_MS: u64 = 1_000;
 const PAUSE_MAX_MS: u64 = 60_000;
-/// The most sandboxes that one check begins for each version. The next check continues.
+/// The maximum number of sandboxes that one check starts for each version. The next check
+/// continues.
 const BEGUN_MAX: u32 = 64;
 
-/// The state of the kept sandboxes of one version.
+/// The state of the provisioned sandboxes of one version.
 #[derive(Debug, Default)]
 pub(super) struct Keeping {
     /// The number of failed attempts since a sandbox became ready.
@@ -43,8 +44,8 @@ pub(super) struct Keeping {
 }
 
 impl Keeping {
-    /// Notes that a sandbox could not be made or initialised. Sandboxes that were begun together
-    /// fail together, and count as one attempt.
+    /// Records that a sandbox could not be created or initialised. Sandboxes that were started
+    /// together fail together, and count as one attempt.
     pub(super) fn on_failed(&mut self, why: &str, now: MonotonicMs) {
         if !std::mem::replace(&mut self.is_counted, true) {
             self.failures = self.failures.saturating_add(1);
@@ -54,14 +55,14 @@ impl Keeping {
         self.failure = Some(why.to_owned());
     }
 
-    /// Notes that there was no memory for a sandbox. The worker tries again often, because other
+    /// Records that there was no memory for a sandbox. The worker retries often, because other
     /// sandboxes soon use any memory that becomes free.
     fn on_no_memory(&mut self, now: MonotonicMs) {
         self.no_memory_until = now.plus(PAUSE_MIN_MS);
         self.failure = Some(NO_MEMORY.to_owned());
     }
 
-    /// Returns the number of sandboxes to begin now.
+    /// Returns the number of sandboxes to start now.
     fn begin(&mut self, kept: KeptCounts, wanted: u32, now: MonotonicMs) -> u32 {
         if kept.ready >= wanted || kept.ready > self.ready {
             // The starts succeed again.
@@ -84,7 +85,8 @@ impl Keeping {
 }
 
 impl Engine {
-    /// Adjusts the number of kept sandboxes to the grants. Returns whether there are any grants.
+    /// Adjusts the number of provisioned sandboxes to the grants. Returns whether there are any
+    /// grants.
     pub(crate) fn tend_provisioned(self: &Arc<Self>) -> bool {
         let grants = self.gates.provisioned();
         let has_grants = !grants.is_empty();
@@ -151,7 +153,7 @@ impl Engine {
         }
     }
 
-    /// Returns the state of the kept sandboxes for the leader.
+    /// Returns the state of the provisioned sandboxes for the leader.
     pub(crate) fn kept_report(&self) -> Vec<pb::Kept> {
         let kept = self
             .versions

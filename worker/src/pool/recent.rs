@@ -1,34 +1,33 @@
-//! The lists of recent changes. With them, readers check the changed objects alone, and not all
-//! objects.
+//! The lists of recent changes. With them, readers check only the changed objects.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
-/// The most entries in the list. The value is Hearth's own. A reader that misses more changes reads
-/// all objects once.
+/// The maximum number of entries in the list. The value is Hearth-specific. A reader that misses
+/// more changes reads all objects once.
 const KEPT: usize = 4_096;
 
 /// A list of changed objects, in the order of their first change since the last read.
 ///
-/// Code that changes an object notes it under the lock of the change. A reader reads the object
+/// Code that changes an object records it under the lock of the change. A reader reads the object
 /// under that lock too, so it misses no change.
 #[derive(Debug)]
 pub(crate) struct Recent<T> {
     list: Mutex<List<T>>,
-    /// The end of the list at the last read. An object that was noted after this position need not
-    /// be noted again.
+    /// The end of the list at the last read. An object that was recorded after this position need
+    /// not be recorded again.
     looked: AtomicU64,
 }
 
 #[derive(Debug)]
 struct List<T> {
     things: VecDeque<Weak<T>>,
-    /// The number of objects ever noted.
+    /// The number of objects ever recorded.
     end: u64,
 }
 
-/// The position in a [`Recent`] at which an object was last noted. Each object has one for each
+/// The position in a [`Recent`] at which an object was last recorded. Each object has one for each
 /// list.
 #[derive(Debug, Default)]
 pub(crate) struct Named(AtomicU64);
@@ -47,7 +46,7 @@ impl<T> Default for Recent<T> {
 }
 
 impl<T> Recent<T> {
-    /// Notes that the object changed. This is cheap, except for the first change after a read.
+    /// Records that the object changed. This is cheap, except for the first change after a read.
     pub(crate) fn note(&self, named: &Named, thing: &Weak<T>) {
         if named.0.load(Ordering::Relaxed) > self.looked.load(Ordering::SeqCst) {
             return;
@@ -62,8 +61,8 @@ impl<T> Recent<T> {
         named.0.store(list.end, Ordering::Relaxed);
     }
 
-    /// Returns the objects that were noted since the reader's last read and still exist. Returns
-    /// `None` if they are more than the list keeps, or if this is the first read.
+    /// Returns the objects that were recorded since the reader's last read and still exist. Returns
+    /// `None` if there are more than the list retains, or if this is the first read.
     pub(crate) fn since(&self, seen: &mut Option<u64>) -> Option<Vec<Arc<T>>> {
         let list = self.list.lock().unwrap_or_else(PoisonError::into_inner);
         self.looked.store(list.end, Ordering::SeqCst);

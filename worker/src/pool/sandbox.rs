@@ -1,6 +1,6 @@
 //! A sandbox from the worker's side. It feeds `crate::rules::sandbox` with the events of the
-//! runtime, the driver and the clock, and does the actions of its table. The start of a sandbox is
-//! in [`super::launch`], and the HTTP side in [`crate::runtime_api`].
+//! runtime, the driver and the clock, and performs the actions from its transition table. The start
+//! of a sandbox is in [`super::launch`], and the HTTP side in [`crate::runtime_api`].
 
 mod end;
 mod extensions;
@@ -40,14 +40,14 @@ use freeze::FreezeTimer;
 pub(super) use life::{Current, Life};
 pub(crate) use response::{BodyHold, Posted, Refusal};
 
-/// The shortest time that a runtime has after its response to ask for the next event. The value is
-/// Hearth's own, and covers a pause of the host.
+/// The minimum time that a runtime has after its response to request the next event. The value is
+/// Hearth-specific, and covers a pause of the host.
 const FINISH_GRACE_US: u64 = 2_000_000;
 
-/// The longest time in which a new sandbox may use more than its CPU share. The time starts when
-/// the sandbox gets ready, and ends early with its first answer.
+/// The maximum time in which a new sandbox may use more than its CPU share. The time starts when
+/// the sandbox gets ready, and ends early with its first response.
 ///
-/// The value is Hearth's own, and equals one period of the quota. So the quota does not slow the
+/// The value is Hearth-specific, and equals one period of the quota. So the quota does not slow the
 /// end of a start, and the kernel's work to set the quota delays no request.
 const BOOST_US: u64 = 100_000;
 
@@ -59,7 +59,8 @@ const INIT_ERROR_GRACE_US: u64 = 500_000;
 pub(crate) struct Sandbox {
     pub(crate) id: SandboxId,
     pub(crate) pool: Arc<VersionPool>,
-    /// Whether the sandbox was made for provisioned concurrency, before any invocation needed it.
+    /// Whether the sandbox was created for provisioned concurrency, before any invocation needed
+    /// it.
     pub(crate) is_provisioned: bool,
     pub(crate) launched: Launched,
     pub(crate) log: SandboxLog,
@@ -71,10 +72,10 @@ pub(crate) struct Sandbox {
     life: Mutex<Life>,
 }
 
-/// The parts that a sandbox gets when it is launched.
+/// The resources that a sandbox gets when it is launched.
 #[derive(Debug, Default)]
 pub(crate) struct Launched {
-    /// The time after which the sandbox begins no invocation, as its credentials expire.
+    /// The time after which the sandbox starts no more invocations, because its credentials expire.
     retires_at: OnceLock<MonotonicMs>,
     /// The runtime pack of the sandbox's root. Images have none.
     pack: OnceLock<Arc<Pack>>,
@@ -83,7 +84,7 @@ pub(crate) struct Launched {
     pub(crate) processes: OnceLock<Box<dyn Processes>>,
 }
 
-/// The actions to do once the lock is free. No slow or foreign code runs under the lock.
+/// The actions to perform once the lock is released. No slow or foreign code runs under the lock.
 #[derive(Debug, Default)]
 #[must_use]
 struct Todo {
@@ -92,24 +93,25 @@ struct Todo {
     quota: bool,
     cold_start_us: Option<u64>,
     lost: Option<Invocation>,
-    /// An invocation that was not begun, by a sandbox that lives on.
+    /// An invocation rejected by a sandbox that keeps running.
     refused: Option<(Invocation, Reason)>,
     ended: Option<(Current, Ending)>,
-    /// An invocation that is answered now, and ends when its extensions are done.
+    /// An invocation whose response is sent now, and which completes when its extensions are done.
     answered: Option<(Current, Ending)>,
-    /// An invocation that ended after its answer, and its status if that differs.
+    /// An invocation that completed after its response, and its status if that differs.
     over: Option<(Box<Post>, Option<EndStatus>)>,
     /// The permit to release.
     permit: Option<HeldPermit>,
 }
 
-/// The changes that the pool learns of.
+/// The changes to report to the pool.
 #[derive(Debug, Default)]
 struct ForPool {
     idle: bool,
     init_failed: bool,
     remove: bool,
-    /// Whether a provisioned sandbox ended while idle. Such a sandbox is not made again at once.
+    /// Whether a provisioned sandbox exited while idle. Such a sandbox is not recreated
+    /// immediately.
     failed_idle: bool,
 }
 
@@ -156,7 +158,7 @@ impl Sandbox {
         self.life().init_span = span;
     }
 
-    /// Notes that the runtime was started. Returns false when the sandbox was stopped in the
+    /// Records that the runtime was started. Returns false when the sandbox was stopped in the
     /// meantime. The caller then drops it.
     pub(crate) fn on_spawned(
         &self,
@@ -247,7 +249,7 @@ impl Sandbox {
         }
     }
 
-    /// Gives the sandbox to an invocation. Returns the invocation if the sandbox has ended.
+    /// Assigns the sandbox to an invocation. Returns the invocation if the sandbox has exited.
     pub(crate) fn bind(&self, invocation: Invocation) -> Result<(), Box<Invocation>> {
         let mut todo = Todo::default();
         let mut life = self.life();
@@ -275,7 +277,7 @@ impl Sandbox {
 
     /// Sends the event, and changes the state from Idle to Busy. The state `Bound` lasts only
     /// within this function. The invocation's time counts from `taken_us`. If the invocation may
-    /// not begin any more, the sandbox stays idle.
+    /// not start any more, the sandbox stays idle.
     fn deliver(
         &self,
         life: &mut Life,
@@ -309,7 +311,7 @@ impl Sandbox {
             .take()
             .is_some_and(|w| is_thawed && w.send(delivery).is_ok());
         if !sent {
-            // The waiting connection was closed, and the runtime's thread has ended with it.
+            // The waiting connection was closed, and the runtime's thread has exited with it.
             life.state = step(life.state, Event::Kill);
             todo.kill = Some(EndReason::Failure);
             todo.lost = Some(invocation);
@@ -375,8 +377,8 @@ impl Sandbox {
     }
 
     fn perform(&self, mut todo: Todo) {
-        // The answer did not report the sandbox as free, because the runtime or extensions still
-        // worked.
+        // The response did not report the sandbox as free, because the runtime or extensions were
+        // still working.
         let is_late = todo.permit.is_some() || todo.over.is_some();
         // The permit is released first, so that it is free when the sandbox is free.
         drop(todo.permit);
@@ -429,8 +431,8 @@ impl Sandbox {
         if let Some((current, ending)) = todo.answered {
             self.answer_early(current, ending);
         }
-        // This comes last, because no request waits for it. A sandbox that ends has got another
-        // share.
+        // This comes last, because no request waits for it. A terminating sandbox has been given a
+        // different CPU share.
         if todo.quota
             && todo.kill.is_none()
             && let Some(control) = self.launched.control.get()

@@ -26,7 +26,7 @@ use crate::telemetry::tests::{subscription, taken};
 use crate::test_support::{self, fake_runtimes};
 use crate::worker::tests::{Later, lone_worker, lone_worker_at};
 
-/// Returns a sandbox that is being made, for `pending` if there is one.
+/// Returns a sandbox that is being created, for `pending` if there is one.
 pub(super) fn made(
     engine: &Engine,
     key: &VersionKey,
@@ -53,14 +53,14 @@ pub(super) fn made(
     sandbox
 }
 
-/// Returns a sandbox that is being made and was reported as free.
+/// Returns a sandbox that is being created and was reported as free.
 fn launching(engine: &Engine, key: &VersionKey) -> Arc<Sandbox> {
     let sandbox = made(engine, key, None, false);
     sandbox.pool.on_program_started(sandbox.id, 0);
     sandbox
 }
 
-/// Notes that the sandbox's program runs.
+/// Records that the sandbox's program is running.
 pub(super) fn spawn(engine: &Engine, sandbox: &Sandbox) {
     let slot = Arc::clone(&engine.starts.slots)
         .try_acquire_owned()
@@ -146,7 +146,7 @@ async fn an_invocation_for_a_starting_sandbox_is_served_or_refused() {
     assert_eq!(engine.shared.memory.free_mib(), free_mib);
 }
 
-/// A control that notes the calls for a sandbox.
+/// A control handle that records the calls for a sandbox.
 #[derive(Debug)]
 struct Noting(Arc<Mutex<Vec<&'static str>>>);
 
@@ -210,7 +210,7 @@ async fn telemetry_of_a_failed_init_is_complete_before_the_end() {
     );
 }
 
-/// Without this, a client that calls again and again would start another sandbox each time.
+/// Without this, a client that calls repeatedly would start another sandbox each time.
 #[tokio::test]
 async fn a_free_sandbox_with_extensions_is_reported_at_once() {
     let (worker, key, _dir) = lone_worker().await;
@@ -307,7 +307,7 @@ async fn no_invocation_of_an_exact_pool_begins_after_its_lease() {
     assert_eq!(refused.reason(), Reason::Fenced);
 }
 
-/// First the controllers lack the key of the variables, and later they have it.
+/// First the controllers lack the key for the variables, and later they have it.
 #[tokio::test]
 async fn a_version_runs_once_its_variables_can_be_opened() {
     let (worker, known, _dir) = lone_worker().await;
@@ -366,7 +366,7 @@ async fn an_idle_sandbox_ends_when_its_runtime_pack_was_replaced() {
     std::fs::rename(packs.join("fake"), dir.path().join("old")).unwrap();
     fake_runtimes(&packs);
     engine.sources.runtimes.look_again();
-    // The first sandbox of a worker ends a second after that.
+    // The first sandbox of a worker terminates a second after that.
     clock.advance_ms(2_000);
     let ended = async {
         engine.sweep();

@@ -1,5 +1,5 @@
 //! The sandboxes of one function version on this worker. `crate::rules::pool::WarmPool` decides
-//! which of them serves. This module adds the sandboxes themselves and the lock.
+//! which of them serves an invocation. This module adds the sandboxes themselves and the lock.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -37,7 +37,7 @@ pub(crate) struct VersionPool {
     this: Weak<Self>,
     /// The idle memory of this version, as counted in [`Memory`], in MB.
     counted_mib: AtomicU64,
-    /// The number of sandboxes begun so far, for load reports.
+    /// The number of sandboxes started so far, for load reports.
     begun: AtomicU64,
     /// Whether the image came too late for an earlier sandbox, and has not arrived since.
     pub(crate) is_image_late: AtomicBool,
@@ -52,7 +52,7 @@ struct Inner {
     sandboxes: HashMap<SandboxId, Arc<Sandbox>>,
 }
 
-/// The pool's answer to an invocation.
+/// The sandbox that the pool assigns to an invocation.
 #[derive(Debug)]
 pub(crate) enum Taken {
     /// A sandbox to bind to.
@@ -90,7 +90,7 @@ impl VersionPool {
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Notes a change, under the lock that the change was made under.
+    /// Records a change, under the lock that the change was made under.
     fn touch(&self, _inner: &Inner) {
         self.shared.changes.versions.note(&self.named, &self.this);
         self.shared.changes.next();
@@ -130,18 +130,18 @@ impl VersionPool {
         self.touch(&inner);
     }
 
-    /// Returns the number of sandboxes begun so far.
+    /// Returns the number of sandboxes started so far.
     pub(crate) fn begun(&self) -> u64 {
         self.begun.load(Ordering::Relaxed)
     }
 
-    /// Notes the time of a cold start.
+    /// Records the duration of a cold start.
     pub(crate) fn on_cold_start(&self, took_us: u64) {
         self.inner().history.on_cold_start(took_us);
     }
 
-    /// Notes that the program of a sandbox was started or is about to be. `others` is the number of
-    /// other sandboxes that are starting on this worker. If the sandbox is expected to be ready
+    /// Records that the program of a sandbox was started or is about to be. `others` is the number
+    /// of other sandboxes that are starting on this worker. If the sandbox is expected to be ready
     /// soon, it is reported as free now, so that the waiting invocation is sent to it.
     pub(super) fn on_program_started(&self, id: SandboxId, others: usize) {
         let mut inner = self.inner();
@@ -151,7 +151,7 @@ impl VersionPool {
         let starting = inner.warm.counts().starting;
         inner.warm.on_soon_idle(id);
         if inner.warm.counts().starting == starting {
-            // The sandbox was reported before, or was made for a certain invocation.
+            // The sandbox was reported before, or was created for a specific invocation.
             return;
         }
         self.touch(&inner);
@@ -159,20 +159,20 @@ impl VersionPool {
         self.shared.changes.notify_urgent();
     }
 
-    /// Notes that a sandbox waits for its next event.
+    /// Records that a sandbox waits for its next event.
     pub(crate) fn on_idle(&self, id: SandboxId) {
         self.fall_idle(id, self.inner());
     }
 
-    /// Notes that a sandbox is idle although its last answer did not report it as free. The
-    /// gateways learn of it at once.
+    /// Records that a sandbox is idle although its last response did not report it as free. The
+    /// gateways are notified immediately.
     pub(super) fn on_idle_late(&self, id: SandboxId) {
         self.on_idle(id);
         self.shared.changes.notify_urgent();
     }
 
-    /// Notes that the init phase of a sandbox has ended. If an invocation took the sandbox before
-    /// that, it keeps it.
+    /// Records that the init phase of a sandbox has completed. If an invocation took the sandbox
+    /// before that, it keeps it.
     pub(super) fn on_ready(&self, id: SandboxId) {
         let inner = self.inner();
         if !inner.warm.is_busy(id) {
@@ -180,7 +180,7 @@ impl VersionPool {
         }
     }
 
-    /// Returns a sandbox that its invocation does not need. Its init phase may have failed in the
+    /// Puts back a sandbox that its invocation does not need. Its init phase may have failed in the
     /// meantime.
     pub(super) fn on_given_back(&self, id: SandboxId) {
         let inner = self.inner();
@@ -216,7 +216,7 @@ impl VersionPool {
         }
     }
 
-    /// Notes that there is room for another start on this worker.
+    /// Records that there is capacity for another start on this worker.
     pub(crate) fn on_start_slot_free(&self) {
         self.touch(&self.inner());
         self.shared.changes.notify_urgent();
@@ -226,7 +226,7 @@ impl VersionPool {
         let now = self.now();
         let mut inner = self.inner();
         if inner.warm.is_kept(id) {
-            // No invocation waits for this sandbox. It is not kept for one, but made again after a
+            // No invocation waits for this sandbox. It is not kept for one, but recreated after a
             // while.
             inner.warm.remove(id);
             let failed = inner.sandboxes.remove(&id);
@@ -262,7 +262,7 @@ impl VersionPool {
     }
 
     /// Takes a free sandbox for an invocation. `provisioned` says whether the invocation has a
-    /// permit of provisioned concurrency.
+    /// provisioned concurrency permit.
     pub(crate) fn take(&self, provisioned: bool) -> Taken {
         let now = self.now();
         let mut inner = self.inner();
@@ -281,7 +281,7 @@ impl VersionPool {
         taken.unwrap_or(Taken::Nothing)
     }
 
-    /// Returns the number of free sandboxes, with those kept for their init error.
+    /// Returns the number of free sandboxes, including those kept for their init error.
     pub(crate) fn free(&self) -> u32 {
         free(&self.inner().warm)
     }
@@ -305,9 +305,9 @@ impl VersionPool {
         self.inner().history.is_stale(self.made_at, self.now())
     }
 
-    /// Returns the sandboxes that can be stopped for their memory. A sandbox that has just become
-    /// free is not among them, because it is likely to be taken again at once. A sandbox kept for
-    /// its init error holds no memory once its process has ended.
+    /// Returns the sandboxes that can be stopped to free their memory. A sandbox that has just
+    /// become free is not among them, because it is likely to be taken again immediately. A sandbox
+    /// kept for its init error holds no memory once its process has exited.
     pub(crate) fn evictable(&self) -> Vec<Evictable> {
         let now = self.now();
         let inner = self.inner();
@@ -315,7 +315,7 @@ impl VersionPool {
         let reuse = inner.history.reuse_per_mille(now);
         let idle = inner.warm.evictable().count();
         let mut candidates = Vec::new();
-        // The oldest come first. Those after the first few are more than wanted.
+        // The oldest come first. Those after the first few exceed the wanted count.
         for (place, (idle_since, id)) in inner.warm.evictable().enumerate() {
             let memory_mib = inner.sandboxes.get(&id).map_or(0, |s| s.held_memory_mib());
             let age = now.since(idle_since);
@@ -334,7 +334,7 @@ impl VersionPool {
         candidates
     }
 
-    /// Counts the memory of the idle sandboxes that can be ended for others.
+    /// Counts the memory of the idle sandboxes that can be evicted for others.
     pub(crate) fn count_idle_memory(&self) {
         let inner = self.inner();
         let idle = inner.warm.counts().idle;
@@ -377,8 +377,8 @@ impl VersionPool {
     }
 
     /// Stops the sandboxes that are not worth keeping. No sandbox is idle for longer than
-    /// `idle_limit_ms`. Returns true when a sandbox must be made for an expected invocation. Called
-    /// once a second.
+    /// `idle_limit_ms`. Returns true when a sandbox must be created for an expected invocation.
+    /// Called once a second.
     pub(crate) fn tidy(&self, idle_limit_ms: u64) -> bool {
         let now = self.now();
         let mut inner = self.inner();
@@ -440,7 +440,7 @@ impl Drop for VersionPool {
     }
 }
 
-/// Returns the version of the runtime. Its ARN is the one that gateways show
+/// Returns the runtime version. Its ARN is the one that gateways show
 /// (`services/lambda/src/documents.rs`).
 fn runtime_version(version: &FunctionVersion, region: &str) -> Option<RuntimeVersion> {
     let runtime = version.config.runtime.as_deref()?;

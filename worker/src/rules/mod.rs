@@ -1,5 +1,5 @@
-//! The worker's decisions. The code here is pure, as `hearth_core` is: it has no IO, no async, no
-//! clock and no randomness.
+//! The worker's decision logic. The code here is pure, as `hearth_core` is: it has no IO, no async,
+//! no clock and no randomness.
 
 pub(crate) mod extensions;
 pub(crate) mod metering;

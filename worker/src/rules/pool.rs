@@ -1,6 +1,6 @@
 //! A worker's pool of warm sandboxes of one function version. It chooses the sandbox for the next
-//! invocation, and the sandboxes to give up. The states of a single sandbox are in `sandbox`.
-//! Permits are a separate matter, in `permits`.
+//! invocation, and the sandboxes to evict. The states of a single sandbox are in `sandbox`. Permits
+//! are a separate matter, in `permits`.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -21,36 +21,38 @@ pub(crate) enum Take {
     Nothing,
 }
 
-/// The numbers of a version's sandboxes on a worker, for its reports.
+/// The counts of a version's sandboxes on a worker, for its reports.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct PoolCounts {
     /// Sandboxes that wait for an event.
     pub(crate) idle: u32,
-    /// Sandboxes that are being made or in their init phase.
+    /// Sandboxes that are being created or in their init phase.
     pub(crate) starting: u32,
     /// Sandboxes with an event.
     pub(crate) busy: u32,
 }
 
-/// The numbers of sandboxes that a worker keeps for a version's provisioned concurrency.
+/// The counts of sandboxes that a worker keeps for a version's provisioned concurrency.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct KeptCounts {
-    /// Sandboxes after their init phase.
+    /// Sandboxes that have completed their init phase.
     pub(crate) ready: u32,
-    /// Sandboxes that are being made or in their init phase.
+    /// Sandboxes that are being created or in their init phase.
     pub(crate) starting: u32,
 }
 
-/// The time for a sandbox's last invocation, milliseconds: 30 minutes, and a reserve. Credentials
-/// and other things that a sandbox gets at its start have to last for that invocation.
+/// The time reserved for a sandbox's last invocation, in milliseconds: 30 minutes plus a margin.
+/// Credentials and other resources that a sandbox gets at startup must stay valid for that
+/// invocation.
 const LAST_MS: u64 = 35 * 60_000;
-/// The time over which sandboxes with the same end are replaced, milliseconds.
+/// The period over which the replacement of sandboxes with the same expiry is spread, in
+/// milliseconds.
 const RETIRING_MS: u64 = 100 * 60_000;
 
-/// Returns the time after which a sandbox begins no further invocation. `left_ms` is the remaining
-/// life of the things that it got at its start; `chance` is any number. When little time is left,
-/// no controller can give newer things, since controllers are away for long. The sandbox then
-/// continues past their end, as a new one in its place would have even less time.
+/// Returns the time after which a sandbox starts no more invocations. `left_ms` is the remaining
+/// lifetime of the resources that it got at startup; `chance` is a random number. If little time is
+/// left, the controllers have been unavailable for a long time and cannot provide newer ones. The
+/// sandbox then continues past their expiry, as a replacement would have even less time.
 pub(crate) fn retirement(now: MonotonicMs, left_ms: u64, chance: u64) -> MonotonicMs {
     if left_ms < 2 * LAST_MS {
         return now.plus(left_ms.saturating_add(LAST_MS));
@@ -60,54 +62,55 @@ pub(crate) fn retirement(now: MonotonicMs, left_ms: u64, chance: u64) -> Monoton
     now.plus(latest - chance.checked_rem(spread).unwrap_or(0))
 }
 
-/// The longest init phase that counts as short, microseconds. Ours: it is longer than the init
-/// phase of most compiled programs and of stems.
+/// The longest init phase that counts as short, in microseconds. The value is Hearth-specific: it
+/// is longer than the init phase of most compiled programs and of stem cells.
 const SOON_US: u64 = 50_000;
 
-/// Whether a sandbox is reported as free while its program still starts. An invocation then comes
-/// while the program gets ready, and not after. `last_us` is the length of the version's last init
-/// phase. `others` is the number of other sandboxes that are starting, which make the phase longer.
+/// Whether a sandbox is reported as free while its program is still starting. An invocation then
+/// arrives while the program gets ready, and not after. `last_us` is the duration of the version's
+/// last init phase. `others` is the number of other sandboxes that are starting, which make the
+/// phase longer.
 pub(crate) fn is_soon_idle(last_us: Option<u64>, others: usize) -> bool {
     others == 0 && last_us.is_none_or(|last_us| last_us < SOON_US)
 }
 
-/// A worker's pool of warm sandboxes; see the module's text. A sandbox is in exactly one of the
-/// five sets.
+/// A worker's pool of warm sandboxes; see the module documentation. A sandbox is in exactly one of
+/// the five sets.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct WarmPool {
     /// Idle sandboxes with the time when each became idle, the most recently used last.
     idle: VecDeque<(MonotonicMs, SandboxId)>,
     failed: VecDeque<(MonotonicMs, SandboxId)>,
     starting: BTreeSet<SandboxId>,
-    /// Sandboxes in an init phase that is about to end.
+    /// Sandboxes in an init phase that is about to complete.
     soon: BTreeSet<SandboxId>,
     busy: BTreeSet<SandboxId>,
-    /// The sandboxes of these sets that are never given up: provisioned concurrency.
+    /// The sandboxes of these sets that are never evicted: provisioned concurrency.
     kept: BTreeSet<SandboxId>,
 }
 
 impl WarmPool {
-    /// Notes that a sandbox is being made, or runs its init phase again after a reset.
+    /// Records that a sandbox is being created, or runs its init phase again after a reset.
     pub(crate) fn on_starting(&mut self, id: SandboxId) {
         self.take_out(id);
         self.starting.insert(id);
     }
 
-    /// Notes that a sandbox is being made for one invocation. The invocation has it from the start,
-    /// so it is never free.
+    /// Records that a sandbox is being created for one invocation. The invocation has it from the
+    /// start, so it is never free.
     pub(crate) fn on_starting_taken(&mut self, id: SandboxId) {
         self.take_out(id);
         self.busy.insert(id);
     }
 
-    /// Notes that a starting sandbox counts as free from now on: see [`is_soon_idle`].
+    /// Records that a starting sandbox counts as free from now on: see [`is_soon_idle`].
     pub(crate) fn on_soon_idle(&mut self, id: SandboxId) {
         if self.starting.remove(&id) {
             self.soon.insert(id);
         }
     }
 
-    /// Notes that a sandbox asked for its next event.
+    /// Records that a sandbox requested its next event.
     pub(crate) fn on_idle(&mut self, id: SandboxId, now: MonotonicMs) {
         self.take_out(id);
         self.idle.push_back((now, id));
@@ -118,23 +121,23 @@ impl WarmPool {
         self.busy.contains(&id)
     }
 
-    /// Notes a failed init phase. The sandbox waits for an invocation that runs the phase again.
+    /// Records a failed init phase. The sandbox waits for an invocation that runs the phase again.
     pub(crate) fn on_init_failed(&mut self, id: SandboxId, now: MonotonicMs) {
         self.take_out(id);
         self.failed.push_back((now, id));
     }
 
-    /// Marks a sandbox of the pool as one that is never given up.
+    /// Marks a sandbox of the pool as one that is never evicted.
     pub(crate) fn keep(&mut self, id: SandboxId) {
         self.kept.insert(id);
     }
 
-    /// Whether the sandbox is never given up.
+    /// Whether the sandbox is never evicted.
     pub(crate) fn is_kept(&self, id: SandboxId) -> bool {
         self.kept.contains(&id)
     }
 
-    /// Returns the numbers of kept sandboxes.
+    /// Returns the counts of provisioned sandboxes.
     pub(crate) fn kept(&self) -> KeptCounts {
         let starting = self.kept.intersection(&self.starting).count();
         let count = |n: usize| u32::try_from(n).unwrap_or(u32::MAX);
@@ -145,7 +148,7 @@ impl WarmPool {
     }
 
     /// Releases `count` sandboxes from being kept: starting ones first, busy ones last. Returns the
-    /// sandboxes to stop, which are out of the pool. The others can be given up like any other.
+    /// sandboxes to stop, which are out of the pool. The others can be evicted like any other.
     pub(crate) fn keep_fewer(&mut self, count: usize) -> Vec<SandboxId> {
         let rank = |id: &SandboxId| (self.busy.contains(id), !self.starting.contains(id), *id);
         let mut kept: Vec<SandboxId> = self.kept.iter().copied().collect();
@@ -187,9 +190,9 @@ impl WarmPool {
     }
 
     /// Chooses a sandbox for an invocation. The most recently used one comes first: its pages and
-    /// caches are warm, and the others become old enough to be given up. Without a warm sandbox,
-    /// the oldest init error comes next, and then a sandbox that is soon ready. An invocation with
-    /// a permit of provisioned concurrency gets a kept sandbox if possible. Any other invocation
+    /// caches are warm, and the others become old enough to be evicted. Without a warm sandbox, the
+    /// oldest init error comes next, and then a sandbox that will soon be ready. An invocation with
+    /// a provisioned concurrency permit gets a kept sandbox if possible. Any other invocation
     /// avoids kept sandboxes if possible.
     pub(crate) fn take(&mut self, provisioned: bool) -> Take {
         let preferred = self.idle.iter().rposition(|(_, id)| {
@@ -238,18 +241,18 @@ impl WarmPool {
     }
 
     /// Returns the number of free sandboxes. It includes init errors that wait for an invocation,
-    /// and sandboxes that are soon ready.
+    /// and sandboxes that will soon be ready.
     pub(crate) fn free(&self) -> usize {
         self.idle.len() + self.failed.len() + self.soon.len()
     }
 
-    /// Returns the sandboxes that could be given up, each with the time when it became idle.
+    /// Returns the sandboxes that could be evicted, each with the time when it became idle.
     pub(crate) fn evictable(&self) -> impl Iterator<Item = (MonotonicMs, SandboxId)> + '_ {
         let all = self.failed.iter().chain(&self.idle).copied();
         all.filter(|(_, id)| !self.kept.contains(id))
     }
 
-    /// Returns the numbers for the worker's report.
+    /// Returns the counts for the worker's report.
     pub(crate) fn counts(&self) -> PoolCounts {
         let count = |n: usize| u32::try_from(n).unwrap_or(u32::MAX);
         PoolCounts {
@@ -269,7 +272,7 @@ pub(crate) struct Evictable {
     pub(crate) idle_since: MonotonicMs,
     /// Memory reserved for the sandbox, MB.
     pub(crate) memory_mib: u32,
-    /// The saving for each MB: see [`crate::rules::scaling::worth`].
+    /// The saving per MB: see [`crate::rules::scaling::worth`].
     pub(crate) worth: u64,
 }
 

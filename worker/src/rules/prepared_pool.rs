@@ -1,12 +1,12 @@
 //! The pool of sandboxes that a worker prepares before any request needs them. The rules here give
-//! the number of each kind and the order in which they are made. They also give the order in which
-//! they end when memory is short. The worker itself keeps the sandboxes.
+//! the number of each kind and the order in which they are created. They also give the order in
+//! which they are terminated when memory is short. The worker itself keeps the sandboxes.
 
 use std::collections::BTreeMap;
 
 use hearth_core::ids::MonotonicMs;
 
-/// The time in which the weight of a start halves, milliseconds.
+/// The half-life of a start's weight, in milliseconds.
 const HALF_LIFE_MS: u64 = 60_000;
 
 /// A start, in the unit that [`Demand`] counts in.
@@ -21,7 +21,7 @@ pub(crate) struct Demand {
 }
 
 impl Demand {
-    /// Notes one more start.
+    /// Records one more start.
     pub(crate) fn on_start(&mut self, now: MonotonicMs) {
         self.amount = self.recent(now).saturating_add(ONE);
         self.at = now;
@@ -49,14 +49,14 @@ pub(crate) struct Kind {
     pub(crate) is_always_kept: bool,
     /// Memory of one sandbox, MB.
     pub(crate) memory_mib: u64,
-    /// The number of sandboxes that exist or are being made.
+    /// The number of sandboxes that exist or are being created.
     pub(crate) held: u32,
 }
 
 /// The limits of all kinds together.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Bounds {
-    /// The highest number of sandboxes of one kind.
+    /// The maximum number of sandboxes of one kind.
     pub(crate) each: u32,
     /// The memory that all sandboxes together may take, MB.
     pub(crate) memory_mib: u64,
@@ -65,15 +65,15 @@ pub(crate) struct Bounds {
 /// The next steps.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Plan<Id> {
-    /// The kind to make one sandbox of.
+    /// The kind to create one sandbox of.
     pub(crate) make: Option<Id>,
-    /// The kinds to end one sandbox of each.
+    /// The kinds that each lose one sandbox.
     pub(crate) end: Vec<Id>,
 }
 
-/// Returns the sandboxes to make or end. Each kind gets one in the order of demand, then each gets
-/// a second one, and so on, while the memory lasts. No sandbox ends only to make room for another
-/// of its own kind.
+/// Returns the sandboxes to create or terminate. Each kind gets one in the order of demand, then
+/// each gets a second one, and so on, while the memory lasts. No sandbox is terminated only to make
+/// room for another of its own kind.
 pub(crate) fn plan<Id: Clone + Ord>(kinds: &BTreeMap<Id, Kind>, bounds: Bounds) -> Plan<Id> {
     let mut order: Vec<(&Id, &Kind)> = kinds.iter().collect();
     // The sort is stable: equal kinds stay in the order of their names.
@@ -90,7 +90,7 @@ pub(crate) fn plan<Id: Clone + Ord>(kinds: &BTreeMap<Id, Kind>, bounds: Bounds) 
     }
     let of = |id: &Id| wanted.get(id).copied().unwrap_or(0);
     let lacking = order.iter().filter(|(id, kind)| kind.held < of(id));
-    // The kind with the smallest part of its wanted number comes first.
+    // The kind with the smallest fraction of its wanted number comes first.
     let make = lacking.min_by_key(|(id, kind)| kind.held * 1_000 / of(id));
     let surplus = order.iter().filter(|(id, kind)| kind.held > of(id));
     Plan {
@@ -99,8 +99,8 @@ pub(crate) fn plan<Id: Clone + Ord>(kinds: &BTreeMap<Id, Kind>, bounds: Bounds) 
     }
 }
 
-/// Returns the useful number of sandboxes of a kind: the number started in about a minute, and one
-/// more.
+/// Returns the useful number of sandboxes of a kind: the number started in about a minute, plus
+/// one.
 fn appetite(kind: &Kind) -> u32 {
     let starts = u32::try_from(kind.recent.div_ceil(ONE)).unwrap_or(u32::MAX);
     match (starts, kind.is_always_kept) {
@@ -109,8 +109,8 @@ fn appetite(kind: &Kind) -> u32 {
     }
 }
 
-/// Returns the sandboxes to end so that `needed_mib` more are free, those with the least demand
-/// first. Returns `None` if all of them together are not enough.
+/// Returns the sandboxes to terminate so that `needed_mib` more are free, those with the least
+/// demand first. Returns `None` if all of them together are not enough.
 pub(crate) fn give_way<Id: Clone + Ord>(
     kinds: &BTreeMap<Id, Kind>,
     needed_mib: u64,
@@ -204,7 +204,7 @@ mod tests {
             ),
             ([kind(0, true, 10, 1), kind(0, false, 10, 0)], None, vec![]),
             ([kind(0, true, 10, 1), kind(0, false, 10, 2)], None, vec![1]),
-            // Demand makes more of a kind, up to the limit.
+            // Demand increases the count of a kind, up to the limit.
             (
                 [kind(2_000, true, 10, 2), kind(0, true, 10, 1)],
                 Some(0),
@@ -285,8 +285,8 @@ mod tests {
     }
 
     proptest! {
-        /// The plan ends after some steps, stays within the limits, and then has nothing more to
-        /// do.
+        /// The plan converges after a few steps, stays within the limits, and then has nothing more
+        /// to do.
         #[test]
         fn a_plan_that_is_followed_comes_to_rest(
             kinds in prop::collection::vec((0_u64..9_000, any::<bool>(), 1_u64..60, 0_u32..8), 0..6),

@@ -1,5 +1,5 @@
 //! The platform's own lines in a function's log, and the tail of the log that `LogType=Tail`
-//! returns. The formats are the same as AWS's to the byte, tabs included, since programs parse
+//! returns. The formats are byte-for-byte the same as AWS's, tabs included, since programs parse
 //! them. The billing of durations is in `metering`.
 
 use std::collections::VecDeque;
@@ -30,7 +30,7 @@ pub(crate) fn end_line(request_id: &str) -> String {
     ["END RequestId: ", request_id, "\n"].concat()
 }
 
-/// The result of an invocation or an init phase, in its line.
+/// The result of an invocation or an init phase, as shown in its log line.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum EndStatus {
     /// Success, or an error that the function returned itself: nothing is printed.
@@ -63,9 +63,9 @@ pub(crate) struct Report<'a> {
     pub(crate) duration_us: u64,
     /// Configured memory, MB.
     pub(crate) memory_mib: u32,
-    /// Largest memory of the sandbox so far, MB.
+    /// Peak memory use of the sandbox so far, MB.
     pub(crate) max_memory_used_mib: u32,
-    /// Length of the init phase, microseconds; only for the first invocation of a sandbox.
+    /// Duration of the init phase, microseconds; only for the first invocation of a sandbox.
     pub(crate) init_us: Option<u64>,
     /// The result of the invocation.
     pub(crate) status: EndStatus,
@@ -119,7 +119,7 @@ pub(crate) fn init_report_line(init_us: u64, phase: InitPhase, status: &EndStatu
     line
 }
 
-/// The place of an init phase.
+/// When an init phase ran.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum InitPhase {
     /// The phase ran before the first invocation.
@@ -154,7 +154,7 @@ impl Default for LogTail {
 }
 
 impl LogTail {
-    /// Makes a tail with a highest number of bytes.
+    /// Creates a tail that holds at most this many bytes.
     pub(crate) fn with_capacity(capacity: usize) -> Self {
         Self {
             bytes: VecDeque::new(),

@@ -1,6 +1,6 @@
-//! The life of one sandbox as a table of states and events. The table is pure: the owner kills,
-//! delivers and removes as the [`Outcome`] says. The choice of a sandbox for an invocation is in
-//! `pool`. The driver makes the sandboxes.
+//! The sandbox lifecycle as a state transition table. The table is pure: the owner kills, delivers
+//! and removes as the [`Outcome`] says. The choice of a sandbox for an invocation is in `pool`. The
+//! driver creates the sandboxes.
 //!
 //! ```text
 //!  Launching --Spawned--> Starting --NextCalled--> Idle --Bind--> Bound --Taken--> Busy
@@ -15,18 +15,18 @@
 //!                 Stopping --Exited--> Removed       (Kill: from anywhere to Stopping)
 //! ```
 //!
-//! After a timeout or an exit the sandbox is *reset*. Its processes have ended, but its place and
+//! After a timeout or an exit the sandbox is *reset*. Its processes have exited, but its slot and
 //! its /tmp stay, and the runtime is started in it again. "When a timeout occurs [...] Lambda does
 //! a reset": module globals are lost, /tmp survives.
 
-/// The id of a sandbox on its worker. It is never reused within the worker's life.
+/// The id of a sandbox on its worker. It is never reused within the worker's lifetime.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct SandboxId(pub u64);
 
 /// The state of a sandbox.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum State {
-    /// The driver makes the sandbox; none of the user's code runs.
+    /// The driver is creating the sandbox; none of the user's code runs.
     Launching,
     /// The init phase: the runtime loads the user's code.
     Starting,
@@ -36,7 +36,7 @@ pub(crate) enum State {
     Bound,
     /// The runtime has the event.
     Busy,
-    /// The response has arrived; the runtime has not asked for the next event yet.
+    /// The response has arrived; the runtime has not requested the next event yet.
     Finishing,
     /// The init phase failed. One invocation runs it again, in another sandbox.
     InitFailed,
@@ -44,13 +44,13 @@ pub(crate) enum State {
     TimedOut,
     /// No process runs in the sandbox, and the runtime is to be started again.
     Reset,
-    /// The processes are being killed for good.
+    /// The processes are being killed permanently.
     Stopping,
     /// The sandbox no longer exists.
     Removed,
 }
 
-/// An event in the life of a sandbox.
+/// An event in the lifecycle of a sandbox.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum Event {
     /// The driver has started the runtime in the sandbox.
@@ -59,7 +59,7 @@ pub(crate) enum Event {
     NextCalled,
     /// The runtime posted `/init/error`.
     InitError,
-    /// The pool gave the sandbox to an invocation.
+    /// The pool assigned the sandbox to an invocation.
     Bind,
     /// The event was written to the runtime.
     Taken,
@@ -67,16 +67,16 @@ pub(crate) enum Event {
     Response,
     /// The runtime posted `/invocation/{id}/error` for the id of its invocation.
     Error,
-    /// The last process of the sandbox has ended, or the sandbox could not be started.
+    /// The last process of the sandbox has exited, or the sandbox could not be started.
     Exited,
-    /// The time of the present phase is over.
+    /// The current phase has timed out.
     Deadline,
-    /// The sandbox must end in any state: it was idle for too long, its memory is needed, the
+    /// The sandbox must terminate in any state: it was idle for too long, its memory is needed, the
     /// version was deleted, or the worker stops.
     Kill,
 }
 
-/// The owner's task after a transition.
+/// The action that the owner must take after a transition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum Outcome {
     /// Do nothing.
@@ -85,13 +85,13 @@ pub(crate) enum Outcome {
     Ready,
     /// Write the event to the waiting `GET /next`.
     Deliver,
-    /// Pass the response on.
+    /// Forward the response.
     Respond,
-    /// Pass the function's error on.
+    /// Forward the function's error.
     RespondError,
-    /// Remove the sandbox. It could not be started, which is a fault of the platform.
+    /// Remove the sandbox. It could not be started, which is a platform failure.
     StartFailed,
-    /// Answer with the init error if the phase ran within an invocation, else offer the sandbox to
+    /// Respond with the init error if the phase ran within an invocation, else offer the sandbox to
     /// the pool. The error is `Runtime.ExitError` if the runtime exited.
     KeepInitError,
     /// The init phase took too long: kill the processes and wait for `Exited`.
@@ -99,22 +99,22 @@ pub(crate) enum Outcome {
     /// Run the init phase again for the invocation, in another sandbox. Kill the processes of this
     /// one, and report `Exited` when none is left.
     ServeInitError,
-    /// Answer that the task timed out, kill the processes and wait for `Exited`.
+    /// Respond that the task timed out, kill the processes and wait for `Exited`.
     AnswerTimedOut,
-    /// Answer `Runtime.ExitError`, then start the runtime again or remove the sandbox.
+    /// Respond with `Runtime.ExitError`, then start the runtime again or remove the sandbox.
     AnswerExited,
-    /// Kill the runtime and wait for `Exited`. The response was sent, but the runtime did not ask
-    /// for the next event in time.
+    /// Kill the runtime and wait for `Exited`. The response was sent, but the runtime did not
+    /// request the next event in time.
     KillForReset,
     /// Start the runtime again, or remove the sandbox.
     Relaunch,
-    /// Remove the sandbox; its processes have ended. The event was never sent, so the invocation
+    /// Remove the sandbox; its processes have exited. The event was never sent, so the invocation
     /// may go elsewhere.
     LostBeforeTaken,
     /// Kill the processes, and report `Exited` when none is left. The event was never sent, so the
     /// invocation may go elsewhere.
     KillBeforeTaken,
-    /// Answer that the event was lost, since the function had it. Kill the processes, and report
+    /// Respond that the event was lost, since the function had it. Kill the processes, and report
     /// `Exited`.
     KillAfterTaken,
     /// Kill the processes, and report `Exited` when none is left.
@@ -123,18 +123,18 @@ pub(crate) enum Outcome {
     Remove,
 }
 
-/// The next state and the owner's task.
+/// The next state and the owner's action.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Transition {
-    /// The state now.
+    /// The new state.
     pub(crate) next: State,
-    /// The owner's task.
+    /// The owner's action.
     pub(crate) outcome: Outcome,
 }
 
-/// The error for an event that cannot happen in this state. An event of the runtime is the
-/// runtime's mistake, and the Runtime API answers `InvalidStateTransition`. An event of the owner
-/// is a mistake of Hearth. Nothing changed.
+/// The error for an event that cannot happen in this state. If the event came from the runtime, it
+/// is the runtime's mistake, and the Runtime API responds with `InvalidStateTransition`. If it came
+/// from the owner, it is a bug in Hearth. The state is unchanged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{event:?} cannot happen to a sandbox that is {state:?}")]
 pub(crate) struct IllegalTransition {
@@ -196,8 +196,8 @@ fn on_idle(event: Event) -> Cell {
         Event::Bind => Some((State::Bound, Outcome::Deliver)),
         Event::Exited => Some((State::Removed, Outcome::Remove)),
         Event::Kill => Some((State::Stopping, Outcome::Kill)),
-        // The runtime polls again on another connection; the answer on the first one may have been
-        // cut off.
+        // The runtime polls again on another connection; the response on the first one may have
+        // been cut off.
         Event::NextCalled => Some((State::Idle, Outcome::Nothing)),
         // The timer fired as the response came in.
         Event::Deadline => Some((State::Idle, Outcome::Nothing)),
@@ -278,7 +278,7 @@ fn on_reset(event: Event) -> Cell {
         // The runtime could not be started again.
         Event::Exited => Some((State::Removed, Outcome::StartFailed)),
         Event::Kill => Some((State::Stopping, Outcome::Kill)),
-        // The timer is of the phase that ended with the exit.
+        // Ignore a timer from the phase before the process exited.
         Event::Deadline => Some((State::Reset, Outcome::Nothing)),
         Event::NextCalled
         | Event::InitError
@@ -292,8 +292,8 @@ fn on_reset(event: Event) -> Cell {
 fn on_stopping(event: Event) -> Cell {
     match event {
         Event::Exited => Some((State::Removed, Outcome::Remove)),
-        // Any work may have been under way at the order to stop. A launch that ends now is killed
-        // like the rest.
+        // Any work may have been in progress when the stop was ordered. A launch that completes now
+        // is killed like the rest.
         Event::Spawned => Some((State::Stopping, Outcome::Kill)),
         Event::NextCalled
         | Event::InitError

@@ -1,4 +1,5 @@
-//! Tests of the whole table of `sandbox`, and of the rules that hold for any walk through it.
+//! Tests of the whole transition table of `sandbox`, and of the invariants that hold for any walk
+//! through it.
 
 use super::*;
 use proptest::prelude::*;
@@ -42,7 +43,7 @@ fn table() -> String {
     text
 }
 
-/// The file has every legal transition; any other is refused. To change the table, change
+/// The file has every legal transition; any other is rejected. To change the table, change
 /// `sandbox_table.txt` by hand.
 #[test]
 fn whole_table_is_as_written() {
@@ -106,8 +107,8 @@ fn answers(outcome: Outcome) -> bool {
 }
 
 proptest! {
-    /// On any walk each bound invocation is answered exactly once, and a sandbox with an order to
-    /// stop ends.
+    /// On any walk, each bound invocation gets exactly one response, and a sandbox that is ordered
+    /// to stop terminates.
     #[test]
     fn every_invocation_is_answered_exactly_once(
         events in prop::collection::vec(prop::sample::select(EVENTS.to_vec()), 0..200),

@@ -21,11 +21,11 @@ const EVENT_IDENTIFIER: HeaderName = HeaderName::from_static("lambda-extension-e
 const ACCEPT_FEATURE: HeaderName = HeaderName::from_static("lambda-extension-accept-feature");
 const ERROR_TYPE: HeaderName = HeaderName::from_static("lambda-extension-function-error-type");
 
-/// The largest body of a request, in bytes. The limit is ours. A body is a list of events, a
-/// subscription or an error document.
+/// The maximum request body size, in bytes. The limit is Hearth-specific. A body is a list of
+/// events, a subscription or an error document.
 const BODY_MAX_BYTES: usize = 64 * 1024;
 
-/// Answers an extension's call.
+/// Handles an extension's call.
 pub(super) async fn answer(
     head: &Parts,
     body: Incoming,
@@ -80,7 +80,8 @@ async fn whole(body: Incoming) -> Result<Bytes, Answer> {
     }
 }
 
-/// The body of a registration. Lists may be `null`, as programs in Go write an empty list so.
+/// The body of a registration. Lists may be `null`, as Go programs serialize an empty list that
+/// way.
 #[derive(Deserialize)]
 struct Register {
     events: Option<Vec<String>>,

@@ -1,4 +1,5 @@
-//! The error documents of the platform, in AWS's words. The function's own errors pass unchanged.
+//! The platform's error documents, worded as on AWS. The function's own errors are forwarded
+//! unchanged.
 
 use bytes::Bytes;
 use serde::Serialize;
@@ -23,7 +24,7 @@ pub(crate) enum Fault {
         /// The platform's name of the error type.
         error_type: String,
     },
-    /// The process ended.
+    /// The process exited.
     Exited(ExitStatus),
     /// The program does not exist.
     InvalidEntrypoint(String),
@@ -53,7 +54,7 @@ struct Document<'a> {
 }
 
 impl Fault {
-    /// Returns AWS's name of the fault.
+    /// Returns AWS's name for the failure.
     pub(crate) fn error_type(&self) -> &str {
         match self {
             Self::InitError { error_type, .. } => error_type,
@@ -72,14 +73,14 @@ impl Fault {
     pub(crate) fn end_status(&self) -> EndStatus {
         match self {
             Self::InitTimedOut => EndStatus::Timeout,
-            // The function ran to its end, and AWS's REPORT line of this fault is that of a
+            // The function ran to completion, and for this failure AWS writes the REPORT line of a
             // success.
             Self::ResponseTooLarge(_) => EndStatus::Success,
             _ => EndStatus::Error(self.error_type().to_owned()),
         }
     }
 
-    /// Returns the payload of the answer.
+    /// Returns the response payload.
     pub(crate) fn document(&self, request_id: &str) -> Bytes {
         let (error_type, text) = match self {
             Self::InitError { document, .. } => return document.clone(),
@@ -116,9 +117,9 @@ fn exit_text(status: ExitStatus) -> String {
     }
 }
 
-/// Returns the platform's type for an error of the init phase. The runtime sends the type in a
-/// header. Only types of the forms `Runtime.Name` and `Function.Name` are accepted. The caller gets
-/// the document as it is.
+/// Returns the platform's type for an init error. The runtime sends the type in a header. Only
+/// types of the forms `Runtime.Name` and `Function.Name` are accepted. The caller gets the document
+/// as it is.
 pub(super) fn init_error_type(said: &str) -> &str {
     let is_name = |name: &str| {
         name.len() > 1
@@ -132,7 +133,7 @@ pub(super) fn init_error_type(said: &str) -> &str {
     }
 }
 
-/// Returns the text for the end of a process by a signal, as Go prints it.
+/// Returns the text for a process killed by a signal, as Go prints it.
 pub(crate) fn signal_text(signal: i32) -> String {
     format!("signal: {}", signal_name(signal))
 }
@@ -180,7 +181,7 @@ pub(crate) fn document(error_type: &str, error_message: String) -> Bytes {
         .into()
 }
 
-/// Returns the log's line for a timeout, without the line break.
+/// Returns the log line for a timeout, without the line break.
 pub(crate) fn timeout_line(unix_ms: u64, request_id: &str, timeout_ms: u64) -> String {
     let nanos = i128::from(unix_ms) * 1_000_000;
     let timestamp = OffsetDateTime::from_unix_timestamp_nanos(nanos)
@@ -190,7 +191,7 @@ pub(crate) fn timeout_line(unix_ms: u64, request_id: &str, timeout_ms: u64) -> S
     format!("{timestamp} {request_id} {}", timeout_text(timeout_ms))
 }
 
-/// Returns the answer to an invocation that timed out.
+/// Returns the response to an invocation that timed out.
 pub(crate) fn timeout_document(request_id: &str, timeout_ms: u64) -> Bytes {
     let text = timeout_text(timeout_ms);
     document(

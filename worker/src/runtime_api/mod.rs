@@ -16,11 +16,12 @@ use tracing::debug;
 use crate::pool::sandbox::WeakSandbox;
 use crate::sandbox::driver::RuntimeApiListener;
 
-/// The most connections of one sandbox. The limit is ours. A runtime uses one or two connections,
-/// and so does each of ten extensions. A hostile function must not use up the worker.
+/// The maximum number of connections per sandbox. The limit is Hearth-specific. A runtime uses one
+/// or two connections, and so does each of ten extensions. A hostile function must not exhaust the
+/// worker.
 const CONNECTIONS_MAX: usize = 32;
 
-/// Serves until the listener ends. Dropping the future ends the connections.
+/// Serves until the listener closes. Dropping the future closes the connections.
 pub(crate) async fn serve(
     mut listener: Box<dyn RuntimeApiListener>,
     sandbox: WeakSandbox,

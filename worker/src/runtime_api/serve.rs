@@ -26,25 +26,25 @@ use crate::sandbox::driver::RuntimeApiStream;
 
 const PREFIX: &str = "/2018-06-01/runtime/";
 
-/// The size up to which a response that is too large is still read. So the runtime gets status 413
-/// and not a reset.
+/// The size up to which a response that is too large is still read, so that the runtime gets status
+/// 413 and not a connection reset.
 const DISCARD_MAX_BYTES: usize = 64 << 20;
 
-/// The largest head of a request, in bytes. AWS's clients send the cause of an error, which is for
-/// X-Ray, in a header of up to 1 MiB.
+/// The maximum size of a request head, in bytes. AWS's clients send the cause of an error, which is
+/// for X-Ray, in a header of up to 1 MiB.
 const HEAD_MAX_BYTES: usize = (1 << 20) + (64 << 10);
 
-/// The largest document posted to `/init/error`, in bytes.
+/// The maximum size of a document posted to `/init/error`, in bytes.
 const INIT_ERROR_MAX_BYTES: usize = 256 * 1024;
 
-/// The time for which an answer waits for the end of another answer. The limit is ours. A runtime
-/// that gives up an answer may post the next on a new connection before the end of the old one is
-/// seen.
+/// How long a response waits for another one to finish. The limit is Hearth-specific. A runtime
+/// that abandons a response may post the next on a new connection before the old connection is seen
+/// to close.
 const BODY_WAIT: Duration = Duration::from_millis(200);
 
-/// The time after a broken streamed response in which the runtime can report the reason, by an
-/// error or by its end. The limit is ours. It is longer than the wait for the last output of a
-/// runtime that has ended.
+/// The time after a broken streamed response in which the runtime can report the reason, by posting
+/// an error or by exiting. The limit is Hearth-specific. It is longer than the wait for the last
+/// output of a runtime that has exited.
 const BROKEN_WAIT: Duration = Duration::from_secs(1);
 
 const REQUEST_ID: HeaderName = HeaderName::from_static("lambda-runtime-aws-request-id");
@@ -59,7 +59,7 @@ const RESPONSE_MODE: HeaderName = HeaderName::from_static("lambda-runtime-functi
 
 pub(super) type Answer = Response<Full<Bytes>>;
 
-/// Serves one connection to its end.
+/// Serves one connection until it closes.
 pub(super) async fn connection(
     stream: Box<dyn RuntimeApiStream>,
     sandbox: WeakSandbox,
@@ -70,8 +70,8 @@ pub(super) async fn connection(
         async move { Ok::<_, Infallible>(answer(request, &sandbox, &random).await) }
     });
     let mut http = hyper::server::conn::http1::Builder::new();
-    // Names of headers are written as AWS writes them: a `bootstrap` that is a shell script may
-    // look for them with `grep`.
+    // Header names are written as AWS writes them: a `bootstrap` that is a shell script may look
+    // for them with `grep`.
     http.title_case_headers(true).max_buf_size(HEAD_MAX_BYTES);
     let served = http.serve_connection(TokioIo::new(stream), service).await;
     if let Err(error) = served {
@@ -86,7 +86,7 @@ async fn answer(
 ) -> Answer {
     let (head, body) = request.into_parts();
     let Some(path) = head.uri.path().strip_prefix(PREFIX) else {
-        // The future is boxed, as its state would make the future of every runtime's call larger.
+        // The future is boxed, as its state would make the future of every runtime call larger.
         return Box::pin(extensions::answer(&head, body, sandbox, random)).await;
     };
     let mut parts = path.split('/');
@@ -110,7 +110,7 @@ async fn answer(
     }
 }
 
-/// Answers `GET /invocation/next`: "Runtime sends this HTTP request when it's ready to receive and
+/// Handles `GET /invocation/next`: "Runtime sends this HTTP request when it's ready to receive and
 /// process an event."
 async fn next(sandbox: &WeakSandbox) -> Answer {
     let ask = || sandbox.upgrade().map(|s| (s.on_next(), s.stream()));
@@ -163,8 +163,8 @@ fn event(delivery: Delivery) -> Answer {
     response
 }
 
-/// Returns JSON that a header may have. Strings of JSON have no line breaks, and between the parts
-/// of JSON a line break means no more than a space.
+/// Returns JSON that is valid in a header. JSON strings contain no line breaks, and between tokens
+/// a line break is equivalent to a space.
 fn on_one_line(mut json: Vec<u8>) -> Vec<u8> {
     for byte in &mut json {
         if matches!(byte, b'\r' | b'\n') {
@@ -181,7 +181,7 @@ pub(super) enum Read {
     Broken,
 }
 
-/// Reads a body of at most `limit` bytes. The rest of a larger body is read and thrown away, up to
+/// Reads a body of at most `limit` bytes. The rest of a larger body is read and discarded, up to
 /// `DISCARD_MAX_BYTES`.
 pub(super) async fn read(mut body: Incoming, limit: usize) -> Read {
     let mut first = Bytes::new();
@@ -226,8 +226,8 @@ pub(super) async fn read(mut body: Incoming, limit: usize) -> Read {
     Read::Whole(whole, trailers)
 }
 
-/// Returns the right to keep the body of an answer. `None`: the sandbox no longer exists. The
-/// sandbox is not held during the wait.
+/// Returns the permit to buffer a response body. `None`: the sandbox no longer exists. The sandbox
+/// is not held during the wait.
 async fn hold_body(sandbox: &WeakSandbox, id: &str) -> Option<Result<BodyHold, Refusal>> {
     let place = match sandbox.upgrade()?.begin_body(id) {
         Ok(place) => place,
@@ -236,19 +236,19 @@ async fn hold_body(sandbox: &WeakSandbox, id: &str) -> Option<Result<BodyHold, R
     if let Ok(hold) = Arc::clone(&place).try_acquire_owned() {
         return Some(Ok(hold));
     }
-    // The future is boxed: few answers wait, and its state would make the future of all answers
+    // The future is boxed: few responses wait, and its state would make the future of all responses
     // larger.
     let waited = Box::pin(tokio::time::timeout(BODY_WAIT, place.acquire_owned())).await;
     let Ok(Ok(hold)) = waited else {
         return Some(Err(Refusal::InvalidState));
     };
-    // The other body may have been the answer, so the invocation is checked again.
+    // The other body may have been the response, so the invocation is checked again.
     let checked = sandbox.upgrade()?.check_current(id);
     Some(checked.map(|_| hold))
 }
 
-/// Reads the body of an answer. The body is thrown away if no answer is awaited, or if another body
-/// is being read.
+/// Reads a response body. The body is discarded if no response is expected, or if another body is
+/// being read.
 async fn read_answer(
     sandbox: &WeakSandbox,
     id: &str,
@@ -264,7 +264,8 @@ async fn read_answer(
     }
 }
 
-/// Handles the response. A response in streaming mode is collected if the caller takes it whole.
+/// Handles the response. A response in streaming mode is buffered if the caller does not accept
+/// parts.
 async fn response(sandbox: &WeakSandbox, id: &str, headers: &HeaderMap, body: Incoming) -> Answer {
     if headers.get(&RESPONSE_MODE).map(HeaderValue::as_bytes) == Some(b"streaming") {
         let Some(begun) = sandbox.upgrade().map(|sandbox| sandbox.begin_stream(id)) else {
@@ -290,19 +291,20 @@ async fn response(sandbox: &WeakSandbox, id: &str, headers: &HeaderMap, body: In
     answer.unwrap_or_else(truncated)
 }
 
-/// Ends an invocation after its streamed response broke off, as the streamed part is not sent
-/// again. Until then a runtime that asks for its next event waits. Such a request is no sign to
-/// wait for: AWS's client for Node.js sends it only when nothing of the function is open any more.
+/// Completes an invocation after its streamed response was interrupted, as the streamed part is not
+/// sent again. Until then, a runtime's request for its next event waits. That request cannot be
+/// relied on as a signal: AWS's Node.js client sends it only when the function has nothing open any
+/// more.
 async fn broken_off(sandbox: &WeakSandbox, id: &str) -> Answer {
     tokio::time::sleep(BROKEN_WAIT).await;
     let text = "The response stream broke off".to_owned();
     let error = fault::document("Runtime.TruncatedResponse", text);
-    // This error is refused if the invocation is over by now.
+    // This error is rejected if the invocation has already completed.
     post(sandbox, id, Posted::Error(error)).await;
     truncated()
 }
 
-/// Reads a whole response. `None`: the response broke off.
+/// Reads a whole response. `None`: the response was interrupted.
 async fn whole(
     sandbox: &WeakSandbox,
     id: &str,
@@ -327,7 +329,7 @@ async fn whole(
 
 /// Handles a response in streaming mode. "Streaming is enabled by setting the
 /// Lambda-Runtime-Function-Response-Mode HTTP header to streaming". An error that comes after a
-/// part of the response is in the trailers. `None`: the response broke off.
+/// part of the response is in the trailers. `None`: the response was interrupted.
 async fn streamed(
     sandbox: &WeakSandbox,
     id: &str,

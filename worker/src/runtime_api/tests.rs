@@ -88,8 +88,7 @@ async fn every_call_answers_as_aws_documents_it() {
     checked.await.expect("the script reached its end");
 }
 
-/// Some `bootstrap` programs have a client that does not know that the case of header names does
-/// not matter.
+/// Some `bootstrap` programs have a client that treats header names as case-sensitive.
 #[tokio::test]
 async fn headers_are_written_as_aws_writes_them() {
     const NEXT: &str = "GET /2018-06-01/runtime/invocation/next HTTP/1.1\r\nhost: h\r\n\r\n";
@@ -171,7 +170,7 @@ async fn an_internal_extension_is_waited_for_and_gets_the_event() {
     assert!(text.contains("Extension.RegistrationClosed"), "{text}");
 }
 
-/// Opens a connection on which the body of an answer is awaited.
+/// Opens a connection on which a response body is expected.
 async fn begin_answer(api: &FakeRuntimeApi, mode: &str) -> DuplexStream {
     let head = format!(
         "POST /2018-06-01/runtime/invocation/r1/response HTTP/1.1\r\nhost: h\r\ncontent-length: 4\r\n\
@@ -185,7 +184,7 @@ async fn begin_answer(api: &FakeRuntimeApi, mode: &str) -> DuplexStream {
     slow
 }
 
-/// A function may open many connections, and the worker keeps the data that comes on them.
+/// A function may open many connections, and the worker buffers the data that arrives on them.
 #[tokio::test]
 async fn one_answer_is_kept_at_a_time() {
     let script = |inside: FakeSandbox| async move {
@@ -207,7 +206,7 @@ async fn one_answer_is_kept_at_a_time() {
     assert_eq!(run_function(script, b"{}").await, b"slow");
 }
 
-/// The error may be read before the end of the connection with the response.
+/// The error may be read before the connection with the response closes.
 #[tokio::test]
 async fn an_error_takes_the_place_of_a_response_that_was_given_up() {
     const ERROR: &str = "POST /2018-06-01/runtime/invocation/r1/error HTTP/1.1\r\n\
@@ -228,7 +227,7 @@ async fn an_error_takes_the_place_of_a_response_that_was_given_up() {
     assert_eq!(run_function(script, b"{}").await, b"oops");
 }
 
-/// The runtime lives on and asks for its next event, and the request is not refused.
+/// The runtime keeps running and requests its next event, and the request is not rejected.
 #[tokio::test]
 async fn a_streamed_response_that_breaks_off_ends_its_invocation() {
     let script = |inside: FakeSandbox| async move {
@@ -238,7 +237,7 @@ async fn a_streamed_response_that_breaks_off_ends_its_invocation() {
         client.next().await;
         ExitStatus::Exited(0)
     };
-    // The caller takes the response whole, or in parts.
+    // The caller receives the response buffered or streamed.
     for window in [0, 1 << 20] {
         let payload = run_streamed(script, b"{}", window).await;
         let text = String::from_utf8_lossy(&payload);

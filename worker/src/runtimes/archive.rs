@@ -20,10 +20,10 @@ fn failed(step: &str, output: impl Into<String>) -> InstallError {
     }
 }
 
-/// Writes the pack of a runtime into a compressed archive. The file is whole or not there.
+/// Writes the pack of a runtime into a compressed archive. The file is either complete or absent.
 ///
 /// # Errors
-/// When there is no such pack, or no room.
+/// When there is no such pack, or no disk space.
 pub async fn export(runtimes_dir: &Path, name: &str, file: &Path) -> Result<(), InstallError> {
     let step = format!("exporting {name}");
     if !installed(runtimes_dir).iter().any(|n| n == name) {
@@ -52,12 +52,12 @@ pub async fn export(runtimes_dir: &Path, name: &str, file: &Path) -> Result<(), 
 }
 
 impl Installer {
-    /// Puts the pack of an archive made by [`export`] in place, over a pack of the same name.
+    /// Installs the pack from an archive created by [`export`], replacing a pack of the same name.
     /// Returns the name. An archive must be trusted like a program that is installed, as its
     /// content runs as the runtime of functions.
     ///
     /// # Errors
-    /// When the file is no pack, or cannot be unpacked.
+    /// When the file is not a pack, or cannot be unpacked.
     pub async fn import(&self, file: &Path) -> Result<String, InstallError> {
         let step = format!("importing {}", file.display());
         let work = BuildDir::open(&self.dir, "import")?;

@@ -1,4 +1,4 @@
-//! The place where a pack is built, beside the installed packs.
+//! The directory where a pack is built, beside the installed packs.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -39,7 +39,7 @@ impl BuildDir {
         self.dir.join("tools")
     }
 
-    /// Returns the directory of downloads and of the parts that are made of them.
+    /// Returns the directory of downloads and of the parts that are built from them.
     pub(super) fn work(&self) -> PathBuf {
         self.dir.join("work")
     }
@@ -57,8 +57,8 @@ impl BuildDir {
         self.finish(&runtimes_dir.join(&manifest.name))
     }
 
-    /// Puts the pack in its place. An old pack there stays whole for the sandboxes that were made
-    /// of it.
+    /// Moves the pack into place. An old pack there stays intact for the sandboxes that were
+    /// created from it.
     pub(super) fn finish(&self, target: &Path) -> Result<(), InstallError> {
         let pack = self.pack();
         crate::code::unpack::sync_tree(&pack).map_err(disk(&pack))?;

@@ -6,14 +6,14 @@ use tokio::process::Command;
 
 use super::install::InstallError;
 
-/// The most lines of a failed program's output in a report.
+/// The maximum number of lines of a failed program's output in a report.
 const LINES_MAX: usize = 12;
 
-/// The most bytes of such a line.
+/// The maximum length of such a line, in bytes.
 const LINE_MAX: usize = 400;
 
-/// The words with which package managers say that they reached no server. The first line with one
-/// of them is the reason of the failure, and the later lines are its consequences.
+/// The phrases with which package managers report that they reached no server. The first line with
+/// one of them is the cause of the failure, and the later lines are its consequences.
 const UNREACHABLE: [&str; 14] = [
     "could not resolve",
     "temporary failure resolving",
@@ -31,7 +31,7 @@ const UNREACHABLE: [&str; 14] = [
     "unknown host",
 ];
 
-/// Runs a program to its end. The caller chooses where the standard output goes.
+/// Runs a program to completion. The caller chooses where the standard output goes.
 pub(super) async fn run(
     command: &mut Command,
     step: &str,

@@ -1,4 +1,4 @@
-//! Debian packages for runtime packs, by the host's apt and dpkg. [`super::install`] builds the
+//! Debian packages for runtime packs, using the host's apt and dpkg. [`super::install`] builds the
 //! packs from them.
 
 use std::fs;
@@ -83,8 +83,8 @@ impl Apt {
         let found = match self.resolve(packages).await {
             Ok(found) => found,
             Err(_) => {
-                // The lists may be missing or old. The second try has new lists, and its error
-                // counts.
+                // The lists may be missing or old. The second attempt has new lists, and its error
+                // is the one reported.
                 self.update().await?;
                 self.resolve(packages).await?
             }
@@ -99,7 +99,7 @@ impl Apt {
         Ok(found)
     }
 
-    /// Lists the packages that would be installed, by apt's simulation.
+    /// Lists the packages that would be installed, using apt's simulation.
     async fn resolve(&self, packages: &[String]) -> Result<Vec<Archive>, InstallError> {
         let mut command = self.install(packages);
         command.arg("--simulate");
@@ -160,7 +160,7 @@ impl Apt {
     }
 }
 
-/// Reads a package from a line like `Inst libc6 (2.36-9+deb12u13 Debian:12.13/oldstable [amd64])`.
+/// Parses a package from a line like `Inst libc6 (2.36-9+deb12u13 Debian:12.13/oldstable [amd64])`.
 fn archive(line: &str, archives: &Path) -> Option<Archive> {
     let rest = line.strip_prefix("Inst ")?;
     let (name, rest) = rest.split_once(" (")?;
@@ -178,7 +178,7 @@ fn archive(line: &str, archives: &Path) -> Option<Archive> {
 }
 
 /// Unpacks a package. `dpkg-deb --extract` would replace the links of the merged `/usr` by
-/// directories, so tar unpacks the files with an option against that.
+/// directories, so tar unpacks the files with an option that prevents it.
 pub(super) async fn extract(
     archive: &Path,
     root: &Path,

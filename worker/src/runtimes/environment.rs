@@ -10,13 +10,13 @@ use super::Manifest;
 use crate::catalog::RoleCredentials;
 use crate::sandbox::driver::RUNTIME_API_ADDRESS;
 
-/// The facts that give the environment of one sandbox.
+/// The inputs that determine the environment of one sandbox.
 #[derive(Debug)]
 pub(crate) struct Facts<'a> {
     pub(crate) key: &'a VersionKey,
     pub(crate) version: &'a FunctionVersion,
     pub(crate) region: &'a str,
-    /// Whether the sandbox is made for provisioned concurrency.
+    /// Whether the sandbox is created for provisioned concurrency.
     pub(crate) is_provisioned: bool,
     /// The function's logging configuration.
     pub(crate) logging: &'a LoggingConfig,
@@ -24,13 +24,13 @@ pub(crate) struct Facts<'a> {
     pub(crate) log_names: (&'a GroupName, &'a StreamName),
     /// The credentials of the execution role, if there are any.
     pub(crate) credentials: Option<&'a RoleCredentials>,
-    /// The address at which the function reaches AWS's APIs, if it has one.
+    /// The URL at which the function reaches AWS's APIs, if it has one.
     pub(crate) endpoint_url: Option<String>,
     /// The file with the certificate of that endpoint, if it speaks TLS.
     pub(crate) certificate: Option<&'static str>,
 }
 
-/// The origin of a sandbox, which brings variables of its own.
+/// The origin of a sandbox, which contributes variables of its own.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Origin<'a> {
     /// A runtime pack.
@@ -40,7 +40,7 @@ pub(crate) enum Origin<'a> {
 }
 
 impl Origin<'_> {
-    /// Returns the variables that the user may replace.
+    /// Returns the variables that the user may override.
     fn own(self, certificate: Option<&str>) -> BTreeMap<String, String> {
         let mut env = BTreeMap::new();
         let mut put = |name: &str, value: &str| drop(env.insert(name.to_owned(), value.to_owned()));
@@ -53,8 +53,9 @@ impl Origin<'_> {
         put("_AWS_XRAY_DAEMON_PORT", "2000");
         match self {
             Self::Pack(manifest) => {
-                // Node.js trusts no file of the system, so this variable names the certificate.
-                // Node.js 20 starts 60 ms later with it, because it reads all authorities then.
+                // Node.js does not use the system's trust store, so this variable names the
+                // certificate. Node.js 20 starts 60 ms later with it, because it reads all CA
+                // certificates then.
                 let is_quick = manifest.name.starts_with("nodejs") && manifest.name != "nodejs20.x";
                 if let Some(file) = certificate.filter(|_| is_quick) {
                     put("NODE_EXTRA_CA_CERTS", file);
@@ -73,7 +74,7 @@ impl Origin<'_> {
                 }
             }
             Self::Image(own) => {
-                // This is the default of containers.
+                // This is the default in containers.
                 put("PATH", IMAGE_PATH);
                 for (name, value) in own.iter().filter_map(|one| one.split_once('=')) {
                     if !name.is_empty() && !name.contains('\0') && !value.contains('\0') {
@@ -86,7 +87,7 @@ impl Origin<'_> {
     }
 }
 
-/// Returns the variables of every function of a pack. A function may set them otherwise.
+/// Returns the variables of every function of a pack. A function may override them.
 pub(crate) fn pack_environment(
     manifest: &Manifest,
     certificate: Option<&str>,
@@ -143,13 +144,13 @@ pub(crate) fn environment(facts: &Facts<'_>, origin: Origin<'_>) -> Vec<(String,
     let (group, stream) = facts.log_names;
     put("AWS_LAMBDA_LOG_GROUP_NAME", group.as_str());
     put("AWS_LAMBDA_LOG_STREAM_NAME", stream.as_str());
-    // Clients take text as the default. A stem has read this variable as unset, so it fits
-    // functions that log text.
+    // Clients default to text. A stem cell has read this variable as unset, so it fits functions
+    // that log text.
     if facts.logging.format == LogFormat::Json {
         put("AWS_LAMBDA_LOG_FORMAT", facts.logging.format.as_str());
     }
     if let Some(level) = facts.logging.application_level {
-        // AWS's clients leave out the records below this level.
+        // AWS's clients omit the records below this level.
         put("AWS_LAMBDA_LOG_LEVEL", level.as_str());
     }
     put("AWS_LAMBDA_RUNTIME_API", RUNTIME_API_ADDRESS);
@@ -169,7 +170,7 @@ pub(crate) fn environment(facts: &Facts<'_>, origin: Origin<'_>) -> Vec<(String,
             }
         }
     }
-    // The user's address wins. SDKs prefer the variable of a service, as `AWS_ENDPOINT_URL_S3`.
+    // The user's URL wins. SDKs prefer a service-specific variable, such as `AWS_ENDPOINT_URL_S3`.
     if let Some(url) = &facts.endpoint_url {
         env.entry("AWS_ENDPOINT_URL".to_owned())
             .or_insert_with(|| url.clone());

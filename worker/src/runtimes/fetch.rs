@@ -1,6 +1,6 @@
-//! Packages from npm and Maven's repositories, by the host's own clients. So the clients' mirrors,
-//! proxies and credentials are used here too. The downloads are checked against the digests of the
-//! recipe.
+//! Packages from npm and Maven's repositories, fetched with the host's own clients. So the clients'
+//! mirrors, proxies and credentials are used here too. The downloads are checked against the
+//! digests of the recipe.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -19,7 +19,7 @@ use super::recipe::{MavenArtifact, NpmPackage};
 const NPM_ADVICE: &str = "this runtime has packages from npm, and is built with npm's client; install it (Debian: npm) and try again";
 const MAVEN_ADVICE: &str = "this runtime has packages from Maven's repositories, and is built with Maven; install it (Debian: maven) and try again";
 
-/// The number of npm clients at a time. Each client fetches one package after the other.
+/// The number of concurrent npm clients. Each client fetches one package after the other.
 const NPM_CLIENTS: usize = 4;
 
 fn mismatch(what: &str, expected: &str, found: &str) -> InstallError {

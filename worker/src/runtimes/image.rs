@@ -3,7 +3,7 @@
 //! ```text
 //! /lambda-entrypoint.sh    marks a base image
 //! /var/runtime/bootstrap   starts the runtime, by a wrapper script if the function names one.
-//!                          An image without it is one of `provided`: the function brings the
+//!                          An image without it is one of `provided`: the function provides the
 //!                          program
 //! ```
 
@@ -30,10 +30,10 @@ const ENTRYPOINT: &str = "lambda-entrypoint.sh";
 const BOOTSTRAP: &str = "var/runtime/bootstrap";
 /// The first module of AWS's client for Python, below the root.
 const PYTHON_CLIENT: &str = "var/runtime/bootstrap.py";
-/// The places of a function's own program, as in the recipe `provided.al2023`.
+/// The locations of a function's own program, as in the recipe `provided.al2023`.
 const OWN_BOOTSTRAPS: [&str; 2] = ["/var/task/bootstrap", "/opt/bootstrap"];
 
-/// The image that a pack was made from.
+/// The image that a pack was built from.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Source {
     /// The reference of the image, as the user gave it.
@@ -42,7 +42,7 @@ pub struct Source {
     pub digest: String,
 }
 
-/// Returns the image that the installed pack of a runtime was made from, if it was made from one.
+/// Returns the image that the installed pack of a runtime was built from, if it was built from one.
 #[must_use]
 pub fn source(runtimes_dir: &Path, name: &str) -> Option<Source> {
     let manifest = read_manifest(&runtimes_dir.join(name)).ok()??;
@@ -53,11 +53,11 @@ pub fn source(runtimes_dir: &Path, name: &str) -> Option<Source> {
 }
 
 impl Installer {
-    /// Makes the pack of a runtime from an image, unless a pack of that image exists. With
+    /// Builds the pack of a runtime from an image, unless a pack of that image exists. With
     /// `is_again`, the registry is asked whether the image's tag has new content.
     ///
     /// # Errors
-    /// The image cannot be fetched, or is no base image. An earlier pack stays.
+    /// The image cannot be fetched, or is not a base image. An earlier pack stays.
     pub async fn install_image(
         &self,
         name: &str,

@@ -1,6 +1,6 @@
-//! The programs that run inside a tree. Each has a mount namespace of its own with `/proc`, the
-//! host's `/dev` and an empty `/tmp`. The working directory is `/tmp/work`. For tools, the root
-//! that becomes the pack is `/tmp/root`. Everything ends with the program, and with the installer.
+//! Runs programs inside a tree. Each has its own mount namespace with `/proc`, the host's `/dev`
+//! and an empty `/tmp`. The working directory is `/tmp/work`. For tools, the root that becomes the
+//! pack is `/tmp/root`. All processes terminate with the program, and with the installer.
 
 use std::path::Path;
 use std::process::Stdio;
@@ -16,7 +16,7 @@ pub(super) const ADVICE: &str =
     "parts of this runtime are made by programs of its own, which needs root and util-linux";
 
 /// The script that enters a tree. The shell stays process 1, as the kernel would not let SIGTERM
-/// end a program that is process 1.
+/// terminate a program that is process 1.
 ///
 /// The arguments are the tree, the working directory, the pack's root or nothing, the function's
 /// code or nothing, and then the command.

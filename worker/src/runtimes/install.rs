@@ -1,5 +1,5 @@
 //! The builder of runtime packs. A pack is built from a recipe: Debian packages with their
-//! dependencies, packages from PyPI, npm and Maven, the recipe's own files, and programs that make
+//! dependencies, packages from PyPI, npm and Maven, the recipe's own files, and programs that build
 //! the rest.
 //!
 //! ```text
@@ -9,10 +9,10 @@
 //!           root: finish, compile, rehearsal -> renamed into place
 //! ```
 //!
-//! One installer works in a directory at a time. The pack is built beside its place and renamed
-//! into it, so that there is a whole pack or none. The next installer removes the files of an
-//! interrupted one, and goes on with its downloads. Packages are only unpacked: none of their own
-//! scripts are run.
+//! One installer works in a directory at a time. The pack is built beside its final path and
+//! renamed into place, so that there is a complete pack or none. The next installer removes the
+//! files of an interrupted one, and resumes its downloads. Packages are only unpacked: none of
+//! their own scripts are run.
 
 use std::fs::{self, File, TryLockError};
 use std::io;
@@ -35,7 +35,7 @@ use crate::code::image::LayerError;
 /// The directory of downloads and built parts, which are kept between installations.
 pub(super) const CACHE: &str = ".cache";
 
-/// The time between two attempts to get the lock of another installer.
+/// The time between two attempts to acquire the lock held by another installer.
 const LOCK_RETRY: Duration = Duration::from_millis(200);
 
 /// The reason why a runtime was not installed.
@@ -51,17 +51,17 @@ pub enum InstallError {
         program: String,
         /// The advice for the operator.
         advice: &'static str,
-        /// The error of the system.
+        /// The system error.
         #[source]
         source: io::Error,
     },
-    /// The registry of container images did not give the image.
+    /// The container registry did not return the image.
     #[error(transparent)]
     Image(#[from] RegistryError),
     /// An image cannot be unpacked.
     #[error(transparent)]
     Layer(#[from] LayerError),
-    /// The registry did not give the packages.
+    /// The registry did not return the packages.
     #[error(
         "cannot get {what} from {registry}: {reason} (check the network and the settings of its client on this host)"
     )]
@@ -70,7 +70,7 @@ pub enum InstallError {
         registry: &'static str,
         /// The names of the packages.
         what: String,
-        /// The client's own words.
+        /// The client's error message.
         reason: String,
     },
     /// The content differs from the digest of the recipe.
@@ -96,7 +96,7 @@ pub enum InstallError {
     Disk {
         /// The file or directory.
         path: PathBuf,
-        /// The error of the system.
+        /// The system error.
         #[source]
         source: io::Error,
     },
@@ -125,7 +125,7 @@ pub(super) fn write(path: &Path, content: &[u8]) -> Result<(), InstallError> {
     fs::write(path, content).map_err(disk(path))
 }
 
-/// The one installer of a directory of packs.
+/// The exclusive installer of a directory of packs.
 #[derive(Debug)]
 pub struct Installer {
     pub(super) dir: PathBuf,
@@ -196,7 +196,7 @@ impl Installer {
     }
 
     /// Does the same as [`Installer::install`], but also builds an existing pack again, from
-    /// Debian's present packages.
+    /// Debian's current packages.
     ///
     /// # Errors
     /// The pack cannot be built. An earlier pack stays.
@@ -253,8 +253,8 @@ impl Installer {
         Ok(Installed::Kept)
     }
 
-    /// Removes the downloads, which are useful only to an installation that is to go on. Built
-    /// parts stay, as they are small and take long to build.
+    /// Removes the downloads, which are needed only to resume an installation. Built parts stay, as
+    /// they are small and take long to build.
     ///
     /// # Errors
     /// When the downloads cannot be removed.
@@ -372,7 +372,7 @@ impl Build<'_> {
         pypi::install(self.work, apt, from).await
     }
 
-    /// Makes the parts that only programs can make, unless all of them were kept.
+    /// Builds the parts that only programs can build, unless all of them were cached.
     async fn make_all(&self, apt: &Apt) -> Result<(), InstallError> {
         let (recipe, work) = (self.recipe, self.work);
         let from_pypi = recipe.pypi.as_ref().filter(|pypi| pypi.tree == Tree::Tools);
@@ -406,8 +406,8 @@ impl Build<'_> {
         Ok(())
     }
 
-    /// Returns the path at which the result of a program is kept, and its name in the working
-    /// directory. The path has the digest of everything that the result is made of.
+    /// Returns the path at which the result of a program is cached, and its name in the working
+    /// directory. The path has the digest of everything that the result is built from.
     fn kept(&self, make: &Make) -> Option<(PathBuf, String)> {
         let recipe = self.recipe;
         let keep = make.keep.as_ref()?;
@@ -446,7 +446,7 @@ impl Build<'_> {
     }
 }
 
-/// Copies a file or a tree to a place that is still free.
+/// Copies a file or a tree to a path that does not exist yet.
 async fn copy(from: &Path, to: &Path) -> Result<(), InstallError> {
     if let Some(parent) = to.parent() {
         fs::create_dir_all(parent).map_err(disk(parent))?;

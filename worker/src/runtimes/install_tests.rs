@@ -28,7 +28,7 @@ async fn a_pack_of_the_same_recipe_is_left_alone() {
 #[tokio::test]
 async fn a_pack_of_another_recipe_is_kept_where_it_cannot_be_built_anew() {
     let dir = tempfile::tempdir().unwrap();
-    // No downloads can be kept here, so every build fails.
+    // No downloads can be stored here, so every build fails.
     write(&dir.path().join(CACHE), b"").unwrap();
     let installer = Installer::open(dir.path(), quiet).await.unwrap();
     let name = "provided.al2";
@@ -49,7 +49,7 @@ async fn a_pack_of_another_recipe_is_kept_where_it_cannot_be_built_anew() {
 #[tokio::test]
 async fn a_pack_of_the_same_recipe_is_built_again_when_asked_for() {
     let dir = tempfile::tempdir().unwrap();
-    // No downloads can be kept here, so every build fails.
+    // No downloads can be stored here, so every build fails.
     write(&dir.path().join(CACHE), b"").unwrap();
     let name = "provided.al2";
     let manifest = recipe::find(name).unwrap().manifest();

@@ -1,4 +1,4 @@
-//! The architecture of a program or a pack, in the words of `uname -m`. The architecture that a
+//! The architecture of a program or a pack, as named by `uname -m`. The architecture that a
 //! function declares does not count: it may be wrong, and it has a default.
 
 use std::fs::{self, File};
@@ -14,7 +14,7 @@ pub(super) const PACK_FILE: &str = "architecture";
 /// The number of bytes up to the end of `e_machine`.
 const HEAD_BYTES: usize = 20;
 
-/// Returns the architecture of a pack. `None`: the pack is of the first releases, which did not
+/// Returns the architecture of a pack. `None`: the pack is from an early release, which did not
 /// record it.
 pub(super) fn of_pack(pack: &Path) -> Option<String> {
     let text = fs::read_to_string(pack.join(PACK_FILE)).ok()?;
@@ -40,12 +40,12 @@ fn of_head(head: &[u8; HEAD_BYTES]) -> Option<&'static str> {
     match u16::from_le_bytes([head[18], head[19]]) {
         62 => Some("x86_64"),
         183 => Some("aarch64"),
-        // The kernel decides about all other files.
+        // The kernel checks all other files.
         _ => None,
     }
 }
 
-/// Returns the first bytes of a program for `machine`, which is a number of ELF's.
+/// Returns the first bytes of a program for `machine`, which is an ELF machine number.
 #[cfg(test)]
 pub(super) fn program_for(machine: u8) -> Vec<u8> {
     let mut head = vec![0; HEAD_BYTES];

@@ -1,5 +1,5 @@
 //! Runtime packs: directories with a manifest and a root tree, from which the sandboxes of a
-//! runtime are made. A runtime is data, and no code here knows a runtime by name. [`install`]
+//! runtime are created. A runtime is data, and no code here knows a runtime by name. [`install`]
 //! builds packs from [`recipe`]s. `environment` has the environment variables of a function.
 
 pub mod archive;
@@ -38,13 +38,13 @@ pub(crate) use packs::Runtimes;
 /// The name of the manifest in a pack.
 pub(crate) const MANIFEST: &str = "runtime.toml";
 
-/// The time in which the sandboxes of a replaced pack end, in seconds. They end over this time so
-/// that not all are started again at once. The limit is ours.
+/// The period over which the sandboxes of a replaced pack are retired, in seconds. It is spread out
+/// so that they do not all restart at once. The value is Hearth-specific.
 const RENEWING_S: u64 = 300;
 
 /// The manifest of a pack, `runtime.toml`, which says how the runtime is started. Keys of later
-/// releases are ignored. The first releases refuse a pack with any unknown key, so data that no
-/// worker needs is in separate files.
+/// releases are ignored. Early releases reject a pack with any unknown key, so data that no worker
+/// needs is in separate files.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Manifest {
     /// The runtime's name in the Lambda API.
@@ -68,32 +68,32 @@ pub struct Manifest {
     /// The variables that are added to the environment of all runtimes.
     #[serde(default)]
     pub env: BTreeMap<String, String>,
-    /// The program that waits to become a function's program, if the runtime has one.
+    /// The pre-started program that waits to become a function's program, if the runtime has one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stem: Option<Stem>,
-    /// The program that makes byte code of `/var/task` and `/opt`. For each file, the program
+    /// The program that compiles byte code for `/var/task` and `/opt`. For each file, the program
     /// prints a line of length and path, and then the bytes, on standard output.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub compile: Option<Vec<String>>,
-    /// The container image that the pack was made from, as the user named it. `recipe` is then the
+    /// The container image that the pack was built from, as the user named it. `recipe` is then the
     /// digest of the image.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub image: Option<String>,
 }
 
-/// A stem: a program that loads the common parts of all functions of the runtime and waits to
-/// become one of them. The stem writes a byte to descriptor 3 when it is ready, and reads there
-/// which function it becomes (`worker/src/sandbox/native/held.rs` has the format). Then the stem
-/// goes on as the program of [`Manifest::argv`] would.
+/// A stem cell: a pre-started program that loads the common parts of all functions of the runtime
+/// and waits to become one of them. The stem writes a byte to descriptor 3 when it is ready, and
+/// reads there which function it becomes (`worker/src/sandbox/native/held.rs` has the format). Then
+/// the stem continues as the program of [`Manifest::argv`] would.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stem {
     /// The program and its arguments. `{memory:NN}` is filled in, and stems are kept for each size
-    /// that functions ask for.
+    /// that functions request.
     pub argv: Vec<String>,
     /// The memory of a waiting stem in MiB, rounded up.
     pub memory_mib: u64,
     /// The variables that are read before the stem waits, as `NAME` or `PREFIX*`. A function that
-    /// sets one of them to another value than the pack gets no stem.
+    /// sets one of them to a value other than the pack's gets no stem.
     pub early: Vec<String>,
 }
 
@@ -121,7 +121,7 @@ pub(crate) struct Pack {
     pub(crate) root: PathBuf,
     /// The stamp of the manifest's file. A new pack in the same place has another stamp.
     stamp: Stamp,
-    /// The time at which another pack took the place of this one.
+    /// The time at which another pack replaced this one.
     replaced_at: OnceLock<MonotonicMs>,
 }
 
@@ -158,9 +158,9 @@ pub(crate) enum PackError {
 /// The reason why there is no command line for a function.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum EntryError {
-    /// There is no program to start. The text is in AWS's words.
+    /// There is no program to start. The message is worded as on AWS.
     Missing(String),
-    /// The program is for another architecture than this machine's.
+    /// The program is for an architecture other than this machine's.
     Foreign(String),
 }
 
@@ -185,7 +185,7 @@ fn is_name(name: &str) -> bool {
     !name.is_empty() && !name.starts_with('.') && name.bytes().all(is_plain)
 }
 
-/// Whether the pack of a recipe exists and was built from the recipe's present content.
+/// Whether the pack of a recipe exists and was built from the recipe's current content.
 #[must_use]
 pub fn is_current(runtimes_dir: &Path, recipe: &recipe::Recipe) -> bool {
     let manifest = read_manifest(&runtimes_dir.join(&recipe.name));
@@ -236,10 +236,10 @@ fn fill_memory(arg: &str, memory_mib: u32) -> String {
 }
 
 impl Pack {
-    /// Whether a sandbox of this pack must take no new event, as a newer pack exists. The old tree
-    /// is removed some time later ([`replaced`]).
+    /// Whether a sandbox of this pack must accept no new events, as a newer pack exists. The old
+    /// tree is removed some time later ([`replaced`]).
     pub(crate) fn is_over_for(&self, sandbox: SandboxId, now: MonotonicMs) -> bool {
-        // Sandboxes are numbered in the order of their start, so about one ends in each second.
+        // Sandboxes are numbered in start order, so about one retires each second.
         let after_ms = (sandbox.0 % RENEWING_S) * 1_000;
         let replaced_at = self.replaced_at.get();
         replaced_at.is_some_and(|at| now.since(*at) >= after_ms)

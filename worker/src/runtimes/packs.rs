@@ -26,19 +26,20 @@ pub(crate) struct Runtimes {
     packs: Mutex<BTreeMap<String, Arc<Pack>>>,
     /// The packs of the last check. `None`: the pack cannot be read.
     seen: Mutex<BTreeMap<String, Option<Arc<Pack>>>>,
-    /// The lock that is held while a pack is read. So the pack that is read last is the newest.
+    /// The lock that is held while a pack is read, so that the pack that is read last is the
+    /// newest.
     reading: Mutex<()>,
 }
 
-/// Locks a mutex. The data behind these locks is complete at any time, so a panic elsewhere cannot
-/// have broken it.
+/// Locks a mutex. The data behind these locks is always consistent, so a panic elsewhere cannot
+/// have corrupted it.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Runtimes {
-    /// Makes the list and checks the disk for the first time, as the leader gets the list at once.
-    /// Blocks.
+    /// Creates the list and checks the disk for the first time, as the leader gets the list
+    /// immediately. Blocks.
     pub(crate) fn new(dir: PathBuf, clock: SharedClock) -> Self {
         let runtimes = Self {
             dir,
@@ -160,7 +161,7 @@ mod tests {
         fs::write(dir.join(MANIFEST), manifest).unwrap();
     }
 
-    /// Heartbeats and the prepared pool ask often, and must not wait for a disk.
+    /// Heartbeats and the prepared pool query this often, and must not wait for a disk.
     #[test]
     fn which_packs_there_are_is_known_from_the_last_look() {
         let dir = tempfile::tempdir().unwrap();

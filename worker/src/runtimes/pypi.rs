@@ -1,5 +1,5 @@
-//! Packages from PyPI, by an interpreter of the recipe and Debian's pip. The host's configuration
-//! of pip (a mirror, a proxy, certificates) is used here too.
+//! Packages from PyPI, installed with an interpreter of the recipe and Debian's pip. The host's pip
+//! configuration (a mirror, a proxy, certificates) is used here too.
 
 use std::fs;
 use std::path::Path;
@@ -136,7 +136,7 @@ pub(super) async fn compile(work: &BuildDir, pypi: &Pypi) -> Result<(), InstallE
             "--invalidation-mode",
             "unchecked-hash",
         ])
-        // Tests of the library have files that are not meant to compile.
+        // The library's tests have files that are not meant to compile.
         .args(["-x", r"/(test|lib2to3/tests)/"])
         .args(pypi.targets().map(|(target, _)| format!("/{target}")))
         .arg("/usr/lib");

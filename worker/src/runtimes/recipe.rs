@@ -1,6 +1,6 @@
 //! Recipes: the descriptions from which runtime packs are built. A recipe is data, in one file each
 //! in `worker/recipes/`. A new runtime is a new file in the list below, or any file that is given
-//! to `hearth runtime install`. [`super::install`] carries out the recipes.
+//! to `hearth runtime install`. [`super::install`] executes the recipes.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -36,10 +36,10 @@ const RECIPES: [&str; 19] = [
     include_str!("../../recipes/ruby3.4.toml"),
 ];
 
-/// The parts that several recipes extend. They are no runtimes by themselves.
+/// The parts that several recipes extend. They are not runtimes by themselves.
 const PARTS: [&str; 1] = [include_str!("../../recipes/parts/aws-sdk-js.toml")];
 
-/// The Debian packages of every root, beside the packages of the recipe. AWS's images of every
+/// The Debian packages of every root, besides the packages of the recipe. AWS's images of every
 /// runtime have these programs, and wrapper scripts and extensions call them.
 const EVERYWHERE: [&str; 11] = [
     "bash",
@@ -55,8 +55,8 @@ const EVERYWHERE: [&str; 11] = [
     "tzdata",
 ];
 
-/// The version of the builder. It changes when the same recipe is carried out in another way. Packs
-/// of an earlier version are then built again.
+/// The version of the builder. It changes when the same recipe is executed differently. Packs of an
+/// earlier version are then built again.
 const BUILDER: &[u8] = b"5";
 
 /// The longest chain of `extends`.
@@ -68,7 +68,7 @@ const EXTENDS_MAX: usize = 4;
 pub struct Recipe {
     /// The runtime's name.
     pub name: String,
-    /// One line for people: the runtime and the origin of its client.
+    /// A one-line description: the runtime and the origin of its client.
     pub about: String,
     /// The digest of all other fields, set when a recipe is read.
     #[serde(skip)]
@@ -84,7 +84,7 @@ pub struct Recipe {
     /// The stem, as in [`Manifest::stem`].
     #[serde(default)]
     pub stem: Option<Stem>,
-    /// The program that makes byte code, as in [`Manifest::compile`].
+    /// The program that compiles byte code, as in [`Manifest::compile`].
     #[serde(default)]
     pub compile: Option<Vec<String>>,
     /// The Debian release of the packages, for example `bookworm`.
@@ -93,10 +93,10 @@ pub struct Recipe {
     /// `experimental`.
     #[serde(default)]
     pub more_suites: Vec<String>,
-    /// The Debian packages of the root, beside the few that every root has. Their dependencies are
+    /// The Debian packages of the root, besides the few that every root has. Their dependencies are
     /// installed too.
     pub packages: Vec<String>,
-    /// The Debian packages of the tools' tree, in which parts of the pack are made. No file of the
+    /// The Debian packages of the tools' tree, in which parts of the pack are built. No file of the
     /// tree gets into the pack by itself.
     #[serde(default)]
     pub tools: Vec<String>,
@@ -113,7 +113,7 @@ pub struct Recipe {
     /// The text files of the working directory.
     #[serde(default)]
     pub work: BTreeMap<String, String>,
-    /// The programs that make parts of the pack, in this order.
+    /// The programs that build parts of the pack, in this order.
     #[serde(default)]
     pub make: Vec<Make>,
     /// The copies from the working directory into the root: target, then source.
@@ -194,41 +194,41 @@ pub struct MavenArtifact {
     pub sha256: String,
 }
 
-/// A script of bash. It runs as root in a tree, with the working directory as its own.
+/// A bash script. It runs as root in a tree, in the working directory.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Make {
-    /// The name of the step for people: "building the native addon".
+    /// The step's display name: "building the native addon".
     pub step: String,
     /// The script; it stops at the first error.
     pub script: String,
-    /// The part that is kept between installations.
+    /// The part that is cached between installations.
     #[serde(default)]
     pub keep: Option<Keep>,
 }
 
-/// A built part that is kept. Recipes with the same description build the part once.
+/// A built part that is cached. Recipes with the same description build the part once.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Keep {
     /// The directory of the part in the working directory.
     pub dir: String,
-    /// The packages from npm that the part is made of. Beside them, only the script and the tools
-    /// determine the part.
+    /// The packages from npm that the part is built from. Besides them, only the script and the
+    /// tools determine the part.
     pub of: Vec<String>,
 }
 
-/// A rehearsal: the runtime is started once with a Runtime API that hands out `events` and then
-/// ends the runtime. So a broken pack shows before a user's function fails. The files that a start
-/// and an invocation load can also be kept.
+/// A rehearsal (smoke test): the runtime is started once with a Runtime API that serves `events`
+/// and then terminates the runtime. So a broken pack is detected before a user's function fails.
+/// The files that a start and an invocation load can also be kept.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Rehearsal {
-    /// The directory of the working directory that becomes `/var/task`.
+    /// The subdirectory of the working directory that becomes `/var/task`.
     pub task: String,
     /// The function's handler.
     pub handler: String,
-    /// The events, as JSON. The runtime must answer each with a response.
+    /// The events, as JSON. The runtime must respond to each.
     pub events: Vec<String>,
     /// The arguments that are replaced for the rehearsal.
     #[serde(default)]
@@ -238,7 +238,7 @@ pub struct Rehearsal {
     pub makes: Option<String>,
 }
 
-/// The reason why there is no such recipe.
+/// The reason why a recipe cannot be loaded.
 #[derive(Debug, thiserror::Error)]
 pub enum RecipeError {
     /// There is no recipe of that name.
@@ -247,7 +247,7 @@ pub enum RecipeError {
         /// The name or file.
         name: String,
     },
-    /// The file is no recipe.
+    /// The file is not a valid recipe.
     #[error("{path} is not a recipe: {reason}")]
     Invalid {
         /// The name or file.
@@ -257,7 +257,7 @@ pub enum RecipeError {
     },
 }
 
-/// Returns the advice how to install a runtime without a recipe.
+/// Returns advice on how to install a runtime without a recipe.
 fn other_way(name: &str) -> String {
     match base_image(name) {
         Some(image) => {
@@ -446,7 +446,7 @@ mod tests {
         }
     }
 
-    /// Workers of the first releases refuse a pack with an unknown key in its manifest.
+    /// Workers from early releases reject a pack with an unknown key in its manifest.
     #[test]
     fn manifests_have_only_keys_that_every_release_knows() {
         let known = "name recipe argv entry root code_target env stem compile";

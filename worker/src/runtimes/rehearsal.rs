@@ -1,5 +1,6 @@
-//! The rehearsal of a new pack. The runtime is started once, in the pack's root, with a Runtime API
-//! that hands out the recipe's events. A pack is never put in place if its runtime does not start.
+//! The rehearsal (smoke test) of a new pack. The runtime is started once, in the pack's root, with
+//! a Runtime API that serves the recipe's events. A pack is never put in place if its runtime does
+//! not start.
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
@@ -24,20 +25,21 @@ use super::inside;
 use super::install::InstallError;
 use super::recipe::{Recipe, Rehearsal, Tree};
 
-/// The longest time from the start to the last answer. The limit is ours: a start takes seconds
-/// even on a slow machine.
+/// The maximum time from the start to the last response. The limit is Hearth-specific: a start
+/// takes seconds even on a slow machine.
 const ANSWERS_LIMIT: Duration = Duration::from_secs(120);
 
-/// The longest time until the runtime has ended, which includes the writing of files that it keeps.
+/// The maximum time until the runtime has exited, which includes the writing of files that it
+/// keeps.
 const END_LIMIT: Duration = Duration::from_secs(120);
 
 /// The memory size in the environment of the rehearsed function, in MiB.
 const MEMORY_MIB: u32 = 1_024;
 
-/// The most characters of the runtime's output in a report.
+/// The maximum number of characters of the runtime's output in a report.
 const OUTPUT_MAX: usize = 2_000;
 
-/// Starts the runtime, waits until it has answered every event, and ends it by SIGTERM.
+/// Starts the runtime, waits until it has responded to every event, and terminates it with SIGTERM.
 pub(super) async fn run(
     work: &BuildDir,
     recipe: &Recipe,
@@ -63,7 +65,7 @@ pub(super) async fn run(
         }
     }
     command.args(manifest.fill(&plan.handler, "", MEMORY_MIB));
-    // `LC_ALL` is for the programs that make packs. In real use `LANG` counts.
+    // `LC_ALL` is for the programs that build packs. In real use `LANG` counts.
     command.env_remove("LC_ALL");
     command.envs(environment(recipe, plan, &address.to_string()));
     command
@@ -77,10 +79,10 @@ pub(super) async fn run(
     })?;
     let group = child.id().and_then(|id| i32::try_from(id).ok());
     let ending = async {
-        // If the runtime fails, its own end ends this wait before the limit.
+        // If the runtime fails, its exit ends this wait before the limit.
         let answered = tokio::time::timeout(ANSWERS_LIMIT, api.done.notified()).await;
         if let Some(group) = group {
-            // An error means that the runtime has ended.
+            // An error means that the runtime has exited.
             let _ = killpg(Pid::from_raw(group), Signal::SIGTERM);
         }
         answered.is_ok()
@@ -113,7 +115,7 @@ pub(super) async fn run(
     }
 }
 
-/// Waits for the process. The end of the process also ends the wait for answers.
+/// Waits for the process. Its exit also ends the wait for responses.
 async fn output_or_done(child: tokio::process::Child, api: &Api) -> std::io::Result<Output> {
     let output = child.wait_with_output().await;
     api.done.notify_one();
@@ -147,10 +149,10 @@ fn environment(recipe: &Recipe, plan: &Rehearsal, api: &str) -> Vec<(String, Str
     env
 }
 
-/// The Runtime API of a rehearsal: it hands out events and counts answers.
+/// The Runtime API of a rehearsal: it serves events and counts responses.
 struct Api {
     state: Mutex<State>,
-    /// The signal that all events are answered, or that one of them cannot be answered any more.
+    /// Signals that all events have responses, or that one of them can no longer get one.
     done: Notify,
 }
 
@@ -220,7 +222,7 @@ impl Api {
         });
         let Some(event) = event else {
             self.done.notify_one();
-            // As in real use, the runtime waits here until it is ended.
+            // As in real use, the runtime waits here until it is terminated.
             return std::future::pending().await;
         };
         let response = Response::builder()
@@ -256,7 +258,7 @@ async fn serve(listener: TcpListener, api: Arc<Api>) {
                 .serve_connection(TokioIo::new(stream), service)
                 .await;
         });
-        // Connections that ended are removed from the set.
+        // Closed connections are removed from the set.
         while connections.try_join_next().is_some() {}
     }
 }

@@ -1,21 +1,21 @@
 //! The packs that were replaced. Sandboxes have a pack's own tree as their root, here and on every
-//! machine that shares the directory. So the tree stays whole for longer than any of these
-//! sandboxes lives. Workers end the sandboxes of a replaced pack (`Pack::is_over_for`).
+//! machine that shares the directory. So the tree stays intact for longer than any of these
+//! sandboxes lives. Workers retire the sandboxes of a replaced pack (`Pack::is_over_for`).
 
 use std::fs;
 use std::path::Path;
 
 use super::install::{InstallError, disk};
 
-/// The directory of replaced packs. It is beside the packs, as they come there by a rename. Its
-/// entries are named `TIME-PACK`, by Unix time in milliseconds.
+/// The directory of replaced packs. It is beside the packs, as they are moved there by a rename.
+/// Its entries are named `TIME-PACK`, by Unix time in milliseconds.
 const DIR: &str = ".replaced";
 
-/// The time for which a replaced pack is kept, in milliseconds. The limit is ours. The last sandbox
-/// of the pack ends within half an hour, and the clocks of machines differ.
+/// The time for which a replaced pack is kept, in milliseconds. The limit is Hearth-specific. The
+/// last sandbox of the pack exits within half an hour, and the clocks of machines differ.
 const KEPT_MS: u64 = 24 * 3_600_000;
 
-/// Moves a pack out of its place.
+/// Moves a pack to the directory of replaced packs.
 pub(super) fn put_aside(pack: &Path, now_ms: u64) -> Result<(), InstallError> {
     let dir = pack.with_file_name(DIR);
     fs::create_dir_all(&dir).map_err(disk(&dir))?;

@@ -1,5 +1,5 @@
-//! The parts of every root that no package brings: directories, users, names, the bundle of
-//! certificates and a shell.
+//! The parts of every root that no package provides: directories, users, names, the certificate
+//! bundle and a shell.
 
 use std::fs;
 use std::os::unix::fs::{PermissionsExt as _, symlink};
@@ -9,7 +9,7 @@ use super::install::{InstallError, disk, write};
 use crate::sandbox::driver::CERTIFICATE;
 use crate::sandbox::hosts;
 
-/// The directories that a root must have. A sandbox's root is read-only, so they cannot be made
+/// The directories that a root must have. A sandbox's root is read-only, so they cannot be created
 /// later.
 const DIRECTORIES: [&str; 14] = [
     "dev",
@@ -28,8 +28,8 @@ const DIRECTORIES: [&str; 14] = [
     "var/runtime",
 ];
 
-/// The links of the merged `/usr`. Debian has them since version 12, and its installer makes them,
-/// not a package.
+/// The links of the merged `/usr`. Debian has them since version 12, and its installer creates
+/// them, not a package.
 pub(super) const MERGED: [&str; 4] = ["bin", "lib", "lib64", "sbin"];
 
 /// The directories that a root does not need: manuals, and notes for later updates.
@@ -41,7 +41,7 @@ const USELESS: [&str; 5] = [
     "usr/share/lintian",
 ];
 
-/// The other names of the bundle of certificates: the default of Debian's OpenSSL, and the names on
+/// The other names of the certificate bundle: the default of Debian's OpenSSL, and the names on
 /// Amazon Linux.
 const BUNDLE_NAMES: [&str; 3] = [
     "usr/lib/ssl/cert.pem",
@@ -54,8 +54,8 @@ const BUNDLE_NAMES: [&str; 3] = [
 /// here.
 const OS_RELEASE: &str = "NAME=Hearth\nID=hearth\nID_LIKE=\"amzn rhel fedora\"\n";
 
-/// The users of a sandbox. Files have the user number 65534 where the file system cannot show them
-/// as root's. That user is called `root` too, as programs ask for the name of the owner.
+/// The users of a sandbox. Files have the user id 65534 where the file system cannot show them as
+/// root's. That user is called `root` too, as programs ask for the name of the owner.
 const PASSWD: &str = "root:x:0:0:root:/root:/bin/bash
 sbx_user1051:x:993:990::/home/sbx_user1051:/sbin/nologin
 root:x:65534:65534:root:/:/sbin/nologin
@@ -63,10 +63,11 @@ nobody:x:65534:65534:nobody:/:/sbin/nologin
 ";
 const GROUP: &str = "root:x:0:\nsbx_group:x:990:\nroot:x:65534:\nnobody:x:65534:\n";
 
-/// The entry point of AWS's managed runtimes, which are made of container images and still have it.
+/// The entry point of AWS's managed runtimes, which are built from container images and still have
+/// it.
 const ENTRYPOINT: &str = "lambda-entrypoint.sh";
 
-/// Makes an empty root for packages to be unpacked into.
+/// Creates an empty root for packages to be unpacked into.
 pub(super) fn make_skeleton(root: &Path) -> Result<(), InstallError> {
     for dir in DIRECTORIES {
         let path = root.join(dir);
@@ -102,8 +103,8 @@ pub(super) fn settle(root: &Path) -> Result<(), InstallError> {
     // Amazon Linux has the same link. `os.system` of any language runs this shell.
     link_if_free(root, "usr/bin/sh", "bash")?;
     link_if_free(root, "usr/bin/awk", "gawk")?;
-    // `LANG` has the same value as on AWS, and `libc-bin` brings only this locale. Without the
-    // link, Java and Ruby take all text for ASCII.
+    // `LANG` has the same value as on AWS, and `libc-bin` provides only this locale. Without the
+    // link, Java and Ruby treat all text as ASCII.
     link_if_free(root, "usr/lib/locale/en_US.utf8", "C.utf8")?;
     bundle_certificates(root)
 }
@@ -119,7 +120,7 @@ pub(super) fn write_users(root: &Path) -> Result<(), InstallError> {
     Ok(())
 }
 
-/// Makes a link unless a file exists at its path.
+/// Creates a link unless a file exists at its path.
 fn link_if_free(root: &Path, path: &str, target: &str) -> Result<(), InstallError> {
     let link = root.join(path);
     if fs::symlink_metadata(&link).is_ok() {
@@ -142,13 +143,13 @@ pub(super) fn slim(root: &Path) -> Result<(), InstallError> {
     Ok(())
 }
 
-/// Makes the endpoint's certificate one of the system's. OpenSSL finds it by the hash of its subject
-/// in the name. A pack on a read-only disk stays as it is.
+/// Adds the endpoint's certificate to the system trust store. OpenSSL finds it by the hash of its
+/// subject in the name. A pack on a read-only disk stays as it is.
 pub(super) fn trust_endpoint(root: &Path) {
     let _ = symlink(CERTIFICATE, root.join("etc/ssl/certs/69fd7bff.0"));
 }
 
-/// Makes the bundle of certificates as `update-ca-certificates` would.
+/// Builds the certificate bundle as `update-ca-certificates` would.
 fn bundle_certificates(root: &Path) -> Result<(), InstallError> {
     let dir = root.join("usr/share/ca-certificates/mozilla");
     let Ok(entries) = fs::read_dir(&dir) else {
@@ -171,7 +172,7 @@ fn bundle_certificates(root: &Path) -> Result<(), InstallError> {
 }
 
 /// Checks that the links of the merged `/usr` are still links. A root does not start if its
-/// `/lib64` is no link.
+/// `/lib64` is not a link.
 pub(super) fn keep_merged(root: &Path) -> Result<(), InstallError> {
     for name in MERGED {
         let path = root.join(name);

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-/// The file of the archive's keys, which a package of Debian brings.
+/// The archive's keyring, which a Debian package provides.
 pub(super) const KEYRING: &str = "/usr/share/keyrings/debian-archive-keyring.gpg";
 
 /// Returns the codename of the host's release from `/etc/os-release`.
@@ -16,7 +16,7 @@ pub(super) fn codename(os_release: &str) -> Option<&str> {
 
 /// Returns sources of `suite`, with its updates, and of the suites in `more`, in apt's deb822
 /// format. `targets` are lines `URI RELEASE` of the host's own configuration. Only the lines of
-/// `host`'s release are used. `None`: the host has no source of Debian.
+/// `host`'s release are used. `None`: the host has no Debian source.
 pub(super) fn sources(
     targets: &str,
     host: &str,

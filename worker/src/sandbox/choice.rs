@@ -25,7 +25,7 @@ pub struct Choice {
 }
 
 impl Choice {
-    /// Returns a choice between the native driver and `others`, which are named drivers.
+    /// Returns a set of the native driver and `others`, which are named drivers.
     ///
     /// # Errors
     /// [`DriverError::Unsupported`] if `default` is not the name of a driver.
@@ -98,8 +98,8 @@ impl Driver for Choice {
     }
 
     async fn shutdown(&self) {
-        // The other drivers need no shutdown. Their sandboxes end with their controls, which the
-        // worker has dropped by now.
+        // The other drivers need no shutdown. Their sandboxes terminate with their control handles,
+        // which the worker has dropped by now.
         self.native.shutdown().await;
     }
 }

@@ -1,4 +1,4 @@
-//! The interface between the worker and the drivers that make sandboxes.
+//! The interface between the worker and the drivers that create sandboxes.
 //!
 //! The pool and the invoke path know only these traits. There are three implementations:
 //! - [`super::native`] uses Linux namespaces and cgroups.
@@ -26,11 +26,11 @@ pub const RUNTIME_API_ADDRESS: &str = "127.0.0.1:9001";
 
 /// The address inside every sandbox at which functions reach AWS's APIs.
 ///
-/// The worker relays the connections to a gateway. It is the address that a gateway has on a
-/// machine of its own by default, so the URLs that clients got there are valid in functions too.
+/// The worker relays the connections to a gateway. It is a gateway's default address on a single
+/// machine, so the URLs that clients got there are valid in functions too.
 pub const ENDPOINT_ADDRESS: &str = "127.0.0.1:9100";
 
-/// The second address of the same endpoint. Custom resources of CDK send their answers to port 443
+/// The second address of the same endpoint. CDK custom resources send their responses to port 443
 /// of the host in the URL, whatever its scheme and port are.
 pub const HTTPS_ADDRESS: &str = "127.0.0.1:443";
 
@@ -43,10 +43,10 @@ pub const SANDBOX_UID: u32 = 993;
 /// The group id that the function's processes see as their own.
 pub const SANDBOX_GID: u32 = 990;
 
-/// The part of a worker that makes sandboxes. Each worker has one.
+/// The worker component that creates sandboxes. Each worker has one.
 #[async_trait]
 pub trait Driver: Send + Sync + Debug {
-    /// Makes a sandbox and starts `spec.argv` in it.
+    /// Creates a sandbox and starts `spec.argv` in it.
     ///
     /// Returns once the program was executed, which is before it is initialised. On `Err` nothing
     /// is left behind.
@@ -69,14 +69,14 @@ pub trait Driver: Send + Sync + Debug {
         ))
     }
 
-    /// Whether [`Driver::prepare`] makes the same kind of sandbox as [`Driver::start`] makes for a
-    /// specification that names no driver.
+    /// Whether [`Driver::prepare`] creates the same kind of sandbox as [`Driver::start`] creates
+    /// for a specification that names no driver.
     fn can_prepare(&self) -> bool {
         false
     }
 
-    /// Returns the idle time of all CPUs together since the machine started, in microseconds.
-    /// `None` where sandboxes use no real CPU.
+    /// Returns the idle time summed over all CPUs since boot, in microseconds. `None` where
+    /// sandboxes use no real CPU.
     fn cpu_idle_us(&self) -> Option<u64> {
         None
     }
@@ -87,7 +87,7 @@ pub trait Driver: Send + Sync + Debug {
         None
     }
 
-    /// Returns the part that makes interfaces in private networks, if the driver has one.
+    /// Returns the component that creates interfaces in private networks, if the driver has one.
     fn private_networks(&self) -> Option<&dyn PrivateNetworks> {
         None
     }
@@ -103,10 +103,10 @@ pub trait Driver: Send + Sync + Debug {
 /// A sandbox without an owner. Everything but the code is in place.
 ///
 /// The sandbox has either no program or a *stem cell*. A stem cell has loaded the parts that all
-/// functions of a runtime need, and waits. Dropping this value ends the sandbox.
+/// functions of a runtime need, and waits. Dropping this value terminates the sandbox.
 #[async_trait]
 pub trait Prepared: Send + Sync + Debug {
-    /// Whether the sandbox can still be used. It cannot if its program ended by itself.
+    /// Whether the sandbox can still be used. It cannot if its program exited by itself.
     fn is_alive(&self) -> bool;
 
     /// Links the sandbox to an interface in a private network, so that its start takes less time.
@@ -116,7 +116,7 @@ pub trait Prepared: Send + Sync + Debug {
     /// The kernel's error. The sandbox must be dropped then.
     async fn link(&mut self, interface: &dyn PrivateInterface) -> Result<(), DriverError>;
 
-    /// Makes this the sandbox of `spec`, for life. The root, the size of `/tmp` and the host name
+    /// Permanently assigns this sandbox to `spec`. The root, the size of `/tmp` and the host name
     /// in `spec` must be those that the sandbox was prepared with. A private network replaces the
     /// sandbox's own. The sandbox has no extensions.
     ///
@@ -153,7 +153,7 @@ pub struct SandboxSpec {
     pub hostname: String,
     /// The network of the sandbox.
     pub network: SandboxNetwork,
-    /// The name of the driver that makes the sandbox, on a worker that has several. `None` means
+    /// The name of the driver that creates the sandbox, on a worker that has several. `None` means
     /// the default driver.
     pub driver: Option<String>,
     /// The programs that start before `argv`. With them, `argv` waits for
@@ -170,7 +170,7 @@ pub struct ExtensionsSpec {
     pub env: Vec<(String, String)>,
 }
 
-/// A directory of the host that a sandbox sees, without set-uid programs and device files.
+/// A host directory that a sandbox sees, without set-uid programs and device files.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Mount {
     /// The directory (or file) of the host.
@@ -194,7 +194,7 @@ pub struct StartedSandbox {
     /// Standard output and standard error, interleaved as written. The stream ends when no process
     /// inside holds it any more.
     pub output: Box<dyn OutputStream>,
-    /// The control over the sandbox's life.
+    /// The handle that controls the sandbox's lifecycle.
     pub control: Box<dyn SandboxControl>,
     /// The extensions, if the specification has any.
     pub extensions: Option<StartedExtensions>,
@@ -205,7 +205,7 @@ pub struct StartedSandbox {
 pub struct StartedExtensions {
     /// Standard output and standard error of all extensions, interleaved.
     pub output: Box<dyn OutputStream>,
-    /// The control over the processes of the extensions and of the runtime.
+    /// The handle that controls the processes of the extensions and of the runtime.
     pub processes: Box<dyn Processes>,
 }
 
@@ -218,32 +218,32 @@ pub enum Process {
     Extension(usize),
 }
 
-/// An event in the life of a process.
+/// A process lifecycle event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ProcessEvent {
     /// The process's program could not be executed, with the error number.
     ExecFailed(Process, i32),
-    /// The process ended. The sandbox goes on until its owner ends it with
+    /// The process exited. The sandbox keeps running until its owner terminates it with
     /// [`SandboxControl::kill`].
     Ended(Process, ExitStatus),
 }
 
-/// The control over the processes of a sandbox with extensions.
+/// Controls the processes of a sandbox with extensions.
 #[async_trait]
 pub trait Processes: Send + Sync + Debug {
-    /// Returns the next event, or `None` once the sandbox has ended. Safe to cancel.
+    /// Returns the next event, or `None` once the sandbox has exited. Safe to cancel.
     async fn next(&self) -> Option<ProcessEvent>;
 
     /// Starts the program of [`SandboxSpec::argv`].
     ///
     /// # Errors
-    /// An IO error when the sandbox has ended.
+    /// An IO error when the sandbox has exited.
     fn start_runtime(&self) -> io::Result<()>;
 
-    /// Sends SIGKILL to the runtime alone. Does nothing if the runtime does not run.
+    /// Sends SIGKILL only to the runtime. Does nothing if the runtime is not running.
     ///
     /// # Errors
-    /// An IO error when the sandbox has ended.
+    /// An IO error when the sandbox has exited.
     fn kill_runtime(&self) -> io::Result<()>;
 }
 
@@ -251,31 +251,31 @@ pub trait Processes: Send + Sync + Debug {
 pub trait OutputStream: AsyncRead + Send + Unpin + Debug {}
 impl<T: AsyncRead + Send + Unpin + Debug> OutputStream for T {}
 
-/// A connection that a process inside a sandbox made.
+/// A connection that a process inside a sandbox opened.
 pub trait RuntimeApiStream: AsyncRead + AsyncWrite + Send + Unpin + Debug {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin + Debug> RuntimeApiStream for T {}
 
-/// A listener inside a sandbox: of the Runtime API, or of [`ENDPOINT_ADDRESS`].
+/// A listener inside a sandbox: for the Runtime API, or for [`ENDPOINT_ADDRESS`].
 #[async_trait]
 pub trait RuntimeApiListener: Send + Debug {
-    /// Returns the next connection from inside. Safe to cancel. It can wait for ever once the
-    /// sandbox has ended, so the caller must watch [`SandboxControl::wait`] too.
+    /// Returns the next connection from inside. Safe to cancel. It can wait forever once the
+    /// sandbox has exited, so the caller must watch [`SandboxControl::wait`] too.
     ///
     /// # Errors
-    /// An IO error when the listener can give no more connections: the sandbox has ended, or the
+    /// An IO error when the listener can accept no more connections: the sandbox has exited, or the
     /// worker has no more descriptors.
     async fn accept(&mut self) -> io::Result<Box<dyn RuntimeApiStream>>;
 }
 
-/// The control over one sandbox. All methods are safe to call after the sandbox's end, and then do
+/// Controls one sandbox. All methods are safe to call after the sandbox has exited, and then do
 /// nothing.
 #[async_trait]
 pub trait SandboxControl: Send + Sync + Debug {
-    /// Waits for the end of the sandbox: the started program ended and every other process inside
-    /// was killed. Any number of callers can wait. Later callers get the same report.
+    /// Waits for the sandbox to exit: the started program exited and every other process inside was
+    /// killed. Any number of callers can wait. Later callers get the same report.
     async fn wait(&self) -> ExitReport;
 
-    /// Kills every process inside, also when frozen. [`SandboxControl::wait`] returns when this is
+    /// Kills every process inside, even when frozen. [`SandboxControl::wait`] returns when this is
     /// done.
     fn kill(&self);
 
@@ -287,11 +287,11 @@ pub trait SandboxControl: Send + Sync + Debug {
     /// The kernel's error. Without cgroups the result is `Ok`, and the call has no effect.
     fn set_cpu(&self, share_millis: u32, quota_millis: u32) -> io::Result<()>;
 
-    /// Returns the highest memory use so far in bytes, or `None` without cgroups.
+    /// Returns the peak memory use so far in bytes, or `None` without cgroups.
     fn memory_peak_bytes(&self) -> Option<u64>;
 
-    /// Stops every process inside, between invocations. Returns at once. The last process stops a
-    /// moment later.
+    /// Freezes every process inside, between invocations. Returns immediately. The last process
+    /// stops a moment later.
     ///
     /// Neither `freeze` nor `thaw` is asynchronous, because the caller orders the calls under a
     /// lock. Both must take microseconds only.
@@ -307,7 +307,7 @@ pub trait SandboxControl: Send + Sync + Debug {
     /// The errors of [`SandboxControl::freeze`].
     fn thaw(&self) -> io::Result<()>;
 
-    /// Sends SIGTERM to the runtime. Does nothing if the runtime does not run.
+    /// Sends SIGTERM to the runtime. Does nothing if the runtime is not running.
     ///
     /// # Errors
     /// An IO error when the driver cannot send it. The caller then kills the runtime instead.
@@ -321,10 +321,10 @@ pub trait SandboxControl: Send + Sync + Debug {
     }
 
     /// Returns the time in which the sandbox's processes waited for a CPU and none of them had one,
-    /// in microseconds. The time in which the sandbox's own quota stopped them is subtracted.
+    /// in microseconds. The time in which the sandbox's own quota throttled them is subtracted.
     ///
     /// The kernel counts that time for each CPU, so the result can be negative. Only the difference
-    /// of two results has a meaning. The result is 0 where the kernel does not report the time.
+    /// of two results is meaningful. The result is 0 where the kernel does not report the time.
     fn starved_us(&self) -> i64 {
         0
     }
@@ -339,19 +339,19 @@ pub trait SandboxControl: Send + Sync + Debug {
     }
 }
 
-/// The report of a sandbox's end.
+/// The report of a sandbox's exit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ExitReport {
-    /// The reason for the end.
+    /// The reason for the exit.
     pub status: ExitStatus,
-    /// The highest memory use of the sandbox's life in bytes, where known.
+    /// The peak memory use over the sandbox's lifetime, in bytes, where known.
     pub memory_peak_bytes: Option<u64>,
 }
 
-/// The reason for a sandbox's end.
+/// The reason for a sandbox's exit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ExitStatus {
-    /// The started program ended by itself with this code.
+    /// The started program exited by itself with this code.
     Exited(i32),
     /// The started program, or the sandbox as a whole, was killed by this signal (9 after `kill`).
     Signaled(i32),
@@ -372,7 +372,7 @@ pub struct Diagnosis {
 /// The reason why no sandbox was started.
 #[derive(Debug, thiserror::Error)]
 pub enum DriverError {
-    /// The specification breaks a rule of [`SandboxSpec`]. The caller caused this failure, and a
+    /// The specification violates a rule of [`SandboxSpec`]. The caller caused this failure, and a
     /// retry is useless.
     #[error("invalid sandbox specification: {0}")]
     InvalidSpec(String),
@@ -386,7 +386,7 @@ pub enum DriverError {
         #[source]
         source: io::Error,
     },
-    /// A step of making the sandbox failed. The host caused this failure.
+    /// A step of creating the sandbox failed. The host caused this failure.
     #[error("sandbox setup failed at {step}")]
     Setup {
         /// The failed step, with its subject.
@@ -404,7 +404,7 @@ pub enum DriverError {
     /// This host cannot run sandboxes. The text is a [`Diagnosis`].
     #[error("this host cannot run sandboxes: {0}")]
     Unsupported(String),
-    /// The driver's helper process ended during the start, or the driver was shut down.
+    /// The driver's helper process exited during the start, or the driver was shut down.
     #[error("the sandbox driver is shut down or lost its spawner process")]
     Closed,
 }

@@ -1,6 +1,6 @@
-//! A driver without processes. A script plays the runtime over in-memory streams.
+//! A driver without processes. A script simulates the runtime over in-memory streams.
 //!
-//! The driver is for tests and the simulation. It keeps the contract of [`super::driver`]: kill,
+//! The driver is for tests and the simulation. It honours the contract of [`super::driver`]: kill,
 //! wait, kill on drop, and frozen scripts that pause. It isolates nothing.
 
 use std::collections::BTreeMap;
@@ -23,10 +23,10 @@ use super::driver::{
 /// buffer.
 const STREAM_BUFFER: usize = 64 * 1024;
 
-/// The most connections that wait to be accepted, like a listen backlog.
+/// The maximum number of connections that wait to be accepted, like a listen backlog.
 const BACKLOG: usize = 16;
 
-/// A future that ends when the fake runtime "process" ends.
+/// A future that completes when the fake runtime "process" exits.
 pub type ScriptFuture = Pin<Box<dyn Future<Output = ExitStatus> + Send>>;
 
 type Script = dyn Fn(FakeSandbox) -> ScriptFuture + Send + Sync;
@@ -51,14 +51,14 @@ pub struct FakeSandbox {
     pub processes: FakeProcesses,
 }
 
-/// The processes of a fake sandbox, as its script plays them.
+/// The processes of a fake sandbox, as its script simulates them.
 #[derive(Debug, Clone)]
 pub struct FakeProcesses {
     events: mpsc::Sender<ProcessEvent>,
     orders: watch::Receiver<Orders>,
 }
 
-/// The worker's orders to the processes of a fake sandbox.
+/// The worker's commands to the processes of a fake sandbox.
 #[derive(Debug, Default, Clone, Copy)]
 struct Orders {
     start_runtime: bool,
@@ -67,9 +67,9 @@ struct Orders {
 }
 
 impl FakeProcesses {
-    /// Reports that a process ended or could not be executed.
+    /// Reports that a process exited or could not be executed.
     pub async fn report(&self, event: ProcessEvent) {
-        // A worker that has ended needs no report.
+        // A worker that has exited needs no report.
         let _ = self.events.send(event).await;
     }
 
@@ -133,7 +133,7 @@ fn lock(running: &Mutex<Running>) -> std::sync::MutexGuard<'_, Running> {
 
 impl FakeDriver {
     /// Returns a driver that calls `script` once for each sandbox. The script can read the
-    /// specification to play different functions.
+    /// specification to simulate different functions.
     pub fn new<S, F>(script: S) -> Self
     where
         S: Fn(FakeSandbox) -> F + Send + Sync + 'static,
@@ -146,13 +146,13 @@ impl FakeDriver {
         }
     }
 
-    /// Sets the most sandboxes that run at a time.
+    /// Sets the maximum number of concurrent sandboxes.
     #[must_use]
     pub fn with_limit(self, limit: usize) -> Self {
         Self { limit, ..self }
     }
 
-    /// Returns the number of sandboxes that run.
+    /// Returns the number of running sandboxes.
     #[must_use]
     pub fn running(&self) -> usize {
         lock(&self.running).sandboxes.len()
@@ -281,7 +281,7 @@ impl SandboxControl for FakeControl {
             .await
             .ok()
             .and_then(|report| *report);
-        // The task that holds the sender ends without a report only when its async runtime shuts
+        // The task that holds the sender exits without a report only when its async runtime shuts
         // down.
         report.unwrap_or(ExitReport {
             status: ExitStatus::Signaled(9),

@@ -1,4 +1,4 @@
-//! The names of a sandbox, and the `/etc/hosts` lines that resolve them.
+//! The host names of a sandbox, and the `/etc/hosts` lines that resolve them.
 
 /// The host name inside every sandbox.
 pub(crate) const HOST_NAME: &str = "lambda";

@@ -7,7 +7,7 @@
 //! - [`fake`]: a scripted driver for simulation
 //!
 //! The parts *inside* a sandbox (Runtime API, code, runtime packs) are in other modules. The pool
-//! decides when a sandbox is made.
+//! decides when a sandbox is created.
 
 pub mod choice;
 pub mod driver;

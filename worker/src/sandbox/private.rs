@@ -13,14 +13,14 @@ use async_trait::async_trait;
 use futures::future::BoxFuture;
 use hearth_core::vpc::{Firewall, Interface, Subnet};
 
-/// The part of a driver that makes network interfaces in private networks.
+/// The part of a driver that creates network interfaces in private networks.
 #[async_trait]
 pub trait PrivateNetworks: Send + Sync + Debug {
     /// Returns the names of the host's network devices.
     fn devices(&self) -> Vec<String>;
 
-    /// Makes an interface. Its firewall allows nothing yet. `bandwidth_bytes` is the limit of one
-    /// sandbox in each direction, in bytes a second.
+    /// Creates an interface. Its firewall allows nothing yet. `bandwidth_bytes` is the limit of one
+    /// sandbox in each direction, in bytes per second.
     ///
     /// # Errors
     /// The step that failed. Nothing is left behind.
@@ -32,13 +32,13 @@ pub trait PrivateNetworks: Send + Sync + Debug {
     ) -> io::Result<Arc<dyn PrivateInterface>>;
 }
 
-/// A network interface in a private network. It ends when the value is dropped.
+/// A network interface in a private network. It is removed when the value is dropped.
 #[async_trait]
 pub trait PrivateInterface: Send + Sync + Debug {
-    /// Replaces the firewall in one step. Open connections stay.
+    /// Replaces the firewall atomically. Open connections stay.
     ///
     /// # Errors
-    /// The kernel's error. The earlier firewall holds then.
+    /// The kernel's error. The earlier firewall then stays in effect.
     async fn set_firewall(&self, firewall: &Firewall) -> io::Result<()>;
 
     /// Makes this interface the only way out of a sandbox's network namespace. This is the slow
@@ -48,7 +48,8 @@ pub trait PrivateInterface: Send + Sync + Debug {
     /// The kernel's error. The sandbox must not run then.
     async fn link(&self, namespace: &File) -> io::Result<Box<dyn PrivateLink>>;
 
-    /// Takes the interface off its network for ever, because its addresses may go to other workers.
+    /// Permanently disconnects the interface from its network, because its addresses may go to
+    /// other workers.
     ///
     /// # Errors
     /// The kernel's error.
@@ -59,13 +60,13 @@ pub trait PrivateInterface: Send + Sync + Debug {
 }
 
 /// The link between a sandbox and an interface, without an address. It does not keep the interface
-/// from ending.
+/// alive.
 pub trait PrivateLink: Send + Sync + Debug {
-    /// Gives the sandbox its address and its routes. The work begins at once, so the caller can do
-    /// other work before it waits for the result.
+    /// Gives the sandbox its address and its routes. The work starts immediately, so the caller can
+    /// do other work before it waits for the result.
     ///
     /// # Errors
-    /// The kernel's error, or the interface has ended. The sandbox must not run then.
+    /// The kernel's error, or the interface no longer exists. The sandbox must not run then.
     fn assign(self: Box<Self>, address: Ipv4Addr) -> BoxFuture<'static, io::Result<()>>;
 }
 
@@ -74,7 +75,7 @@ pub trait PrivateLink: Send + Sync + Debug {
 pub enum SandboxNetwork {
     /// The network that the worker gives to functions.
     Default,
-    /// The loopback device alone.
+    /// Only the loopback device.
     Isolated,
     /// An address in a private network.
     Private(Arc<dyn PrivateInterface>, Ipv4Addr),

@@ -1,5 +1,5 @@
-//! The number of the worker's present life. It is larger than that of any earlier life with the
-//! same data directory.
+//! The worker's incarnation number. It is larger than that of any earlier process with the same
+//! data directory.
 
 use std::fs;
 use std::io;

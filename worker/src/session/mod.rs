@@ -34,24 +34,24 @@ use prepare::Preparing;
 const HEARTBEAT: Duration = Duration::from_millis(500);
 
 /// The time after which a silent leader counts as lost. It is longer than an election, in which no
-/// leader can confirm a renewal. It is short enough that the next leader hears this worker before
-/// it treats the worker as lost.
+/// leader can confirm a renewal. It is short enough that the next leader hears from this worker
+/// before it treats the worker as lost.
 const SILENCE: Duration = Duration::from_millis(1_500);
 
-/// The most reports on their way to the leader, which is enough for the answers to a few grants and
-/// a heartbeat.
+/// The maximum number of reports in flight to the leader, which is enough for the responses to a
+/// few grants and a heartbeat.
 const REPORTS: usize = 256;
 
 /// The pauses between rounds over the controllers. An election takes a second or more. A new leader
-/// tells gateways to leave a worker that was silent for two seconds. So the pauses must stay well
-/// below that.
+/// tells gateways to stop using a worker that was silent for two seconds. So the pauses must stay
+/// well below that.
 const SEARCH: Backoff = Backoff {
     first: Duration::from_millis(50),
     limit: Duration::from_millis(500),
     attempts: u32::MAX,
 };
 
-/// The facts that the worker reports about itself.
+/// The information that the worker reports about itself.
 #[derive(Debug, Clone)]
 pub(crate) struct Facts {
     pub(crate) node_id: u64,
@@ -61,20 +61,20 @@ pub(crate) struct Facts {
     pub(crate) lease_ms: u64,
 }
 
-/// The end of a session.
+/// The reason why a session ended.
 #[derive(Debug, PartialEq, Eq)]
 enum Ended {
-    /// The controller does not lead. It may have named the leader.
+    /// The controller is not the leader. It may have named the leader.
     NotLeader(Option<String>),
     /// The connection or the controller failed. True if the worker had been registered.
     Lost(bool),
-    /// This life of the worker has ended. True if another process has its id.
+    /// This incarnation of the worker was superseded. True if another process has its id.
     Superseded(bool),
     /// The worker is stopping.
     Left,
 }
 
-/// Keeps a session with the present leader until the token is cancelled. No function may run by
+/// Maintains a session with the current leader until the token is cancelled. No function may run by
 /// then, and the leader gets the permits back.
 pub(crate) async fn run(
     engine: Arc<Engine>,
@@ -149,8 +149,8 @@ impl Search {
             let reason =
                 "another process has this worker's node_id and took its place; stop one of them";
             error!(node = self.facts.node_id, "{reason}");
-            // This is no failure. A failed worker is restarted, and would take the place back. Then
-            // the other process would do the same, for ever.
+            // This is not reported as a failure. A failed worker is restarted and would supersede
+            // the other process, which would then do the same, forever.
             self.health.set_ready("session", false, reason);
         } else {
             let reason = "the cluster has given this worker up; it has to be restarted";
@@ -269,7 +269,7 @@ impl Search {
                 _ = beat.tick() => {
                     let now = self.engine.seams.clock.monotonic_ms();
                     let silence = Duration::from_millis(now.saturating_sub(silent_since));
-                    // A leader that accepts no reports counts as lost.
+                    // A leader that reads no reports counts as lost.
                     let full = registered && reports.try_send(self.heartbeat(&mut known_runtimes)).is_err();
                     if full || silence > SILENCE {
                         info!(controller = addr, "the leader does not answer");
@@ -321,13 +321,13 @@ impl Search {
         }
     }
 
-    /// Returns all unused permits, and ends the reports.
+    /// Returns all unused permits, and closes the report stream.
     async fn give_back(
         &self,
         reports: mpsc::Sender<pb::WorkerReport>,
         known_runtimes: &mut Vec<String>,
     ) {
-        // The first report says that the worker drains, so that it gets no new permits.
+        // The first report says that the worker is draining, so that it gets no new permits.
         let mut last = vec![self.heartbeat(known_runtimes)];
         let answers = self.engine.gates.give_back();
         last.extend(answers.iter().map(|a| report(shrink_answer(a))));
@@ -379,7 +379,7 @@ impl Search {
         if let Some(answer) = answered
             && reports.try_send(report(answer)).is_err()
         {
-            // The leader asks again.
+            // The leader repeats its request.
             debug!("a report to the leader was dropped");
         }
     }

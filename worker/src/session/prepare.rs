@@ -18,18 +18,18 @@ use crate::code::{CodeError, causes};
 use crate::pool::Engine;
 use crate::pool::package::{self, IMAGE_LIMIT, Package};
 
-/// The number of archives prepared at a time. The same number of images is prepared beside them.
+/// The number of archives prepared concurrently. The same number of images is prepared in addition.
 /// The limit exists because fetching and unpacking need the disk.
 const AT_A_TIME: usize = 4;
 
-/// The time for which an image can delay the preparation of others. Most images are here by then.
-/// An image from a slow registry goes on beside the others.
+/// The time for which an image can delay the preparation of others. Most images have arrived by
+/// then. An image from a slow registry continues alongside the others.
 const IMAGE_PLACE_LIMIT: Duration = Duration::from_secs(60);
 
-/// The most waiting requests. The leader repeats dropped ones.
+/// The maximum number of queued requests. The leader repeats dropped ones.
 const WAITING_MAX: usize = 1_000;
 
-/// The longest wait for the function's document, which arrives on another stream.
+/// The maximum wait for the function's document, which arrives on another stream.
 const DOCUMENT_LIMIT: Duration = Duration::from_secs(10);
 
 /// The preparations of one session.
@@ -57,7 +57,7 @@ impl Preparing {
         self.running.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Begins a preparation, unless it has begun already.
+    /// Starts a preparation, unless it has already started.
     pub(super) fn begin(&self, request: pb::Prepare) {
         let key = match version_key(
             &request.account,

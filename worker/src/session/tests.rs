@@ -1,4 +1,4 @@
-//! Tests of a worker's reports to its leader, and of their times. The tests play the leader.
+//! Tests of a worker's reports to its leader, and of their timing. The tests simulate the leader.
 
 use futures::stream;
 use hearth_node::Seams;
@@ -36,7 +36,7 @@ fn registered() -> Order {
 }
 
 /// Without this, a leader would give no permits to a new worker for half a second. A new leader
-/// would give none to any worker. It would also go on giving permits to a worker that is about to
+/// would give none to any worker. It would also keep giving permits to a worker that is about to
 /// leave.
 #[tokio::test]
 async fn a_leader_hears_a_worker_at_once_when_it_begins_and_when_it_ends() {
@@ -88,7 +88,7 @@ async fn permits_that_arrive_just_before_the_end_are_returned_too() {
                 given_back.push((answer.permits, answer.base_sequence));
             }
         }
-        // The leader closes its orders when the worker closes its reports.
+        // The leader closes its order stream when the worker closes its report stream.
         drop(say);
         given_back
     };

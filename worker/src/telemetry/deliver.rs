@@ -30,10 +30,10 @@ const SEND_TICKS: u32 = 20;
 /// The step of [`SEND_TICKS`].
 const TICK: Duration = Duration::from_millis(250);
 
-/// The most bytes of a listener's answer that are read.
+/// The maximum number of bytes read from a listener's response.
 const ANSWER_MAX_BYTES: usize = 64 * 1024;
 
-/// Delivers the events of one subscriber. Ends with the subscription, or with the sandbox. The
+/// Delivers the events of one subscriber. Exits with the subscription, or with the sandbox. The
 /// sandbox's task owns this one.
 pub(super) async fn deliver(subscriber: Arc<Subscriber>, sandbox: WeakSandbox) {
     tokio::select! {
@@ -65,7 +65,7 @@ impl Subscriber {
     }
 
     /// Waits for the next batch. Returns none while the sandbox is frozen, because its listener
-    /// could not answer.
+    /// could not respond.
     async fn next_batch(&self) -> Vec<Rendered> {
         loop {
             let now = self.clock.monotonic_ms();

@@ -23,14 +23,14 @@ use crate::rules::telemetry::batch::{Batcher, Dropped, Rendered};
 use crate::rules::telemetry::event::{InitFacts, Record, ReportFacts, Span};
 use crate::rules::telemetry::subscription::{Audience, Category, Subscription};
 
-/// The most bytes of events that are kept for later subscribers. The value is Hearth's own. If an
-/// init phase prints more, the rest is lost for them.
+/// The maximum number of event bytes buffered for later subscribers. The value is Hearth-specific.
+/// If an init phase prints more, the rest is lost for them.
 const BACKLOG_BYTES: usize = 256 * 1024;
 
-/// The length in bytes at which a line is cut, which is the size of a log event of CloudWatch.
+/// The length in bytes at which a line is split, which is the size of a CloudWatch log event.
 const LINE_MAX_BYTES: usize = 256 * 1024;
 
-/// Returns the facts about a phase for `platform.initStart` and similar events.
+/// Returns the information about a phase for `platform.initStart` and similar events.
 pub(crate) fn init_facts(is_provisioned: bool, phase: InitPhase) -> InitFacts {
     InitFacts {
         initialization_type: if is_provisioned {
@@ -95,7 +95,7 @@ struct Inner {
     new: Vec<Arc<Subscriber>>,
     /// The events so far, for later subscribers. `None` once no extension can subscribe any more.
     backlog: Option<Backlog>,
-    /// The lines that have no end yet.
+    /// The unterminated lines.
     function: Vec<u8>,
     extension: Vec<u8>,
 }
@@ -162,7 +162,7 @@ impl Hub {
         }
     }
 
-    /// Emits the start of the init phase, which began `ago_ms` milliseconds ago.
+    /// Emits the start of the init phase, which started `ago_ms` milliseconds ago.
     pub(crate) fn init_started(&self, facts: &InitFacts, pool: &VersionPool, ago_ms: u64) {
         let version = pool.key.version.to_string();
         let record = Record::InitStart {
@@ -179,7 +179,7 @@ impl Hub {
         self.emit(&Record::InitRuntimeDone { facts, status });
     }
 
-    /// Ends the init phase. No extension can subscribe after it.
+    /// Completes the init phase. No extension can subscribe after it.
     pub(crate) fn init_over(
         &self,
         facts: &InitFacts,
@@ -206,7 +206,7 @@ impl Hub {
         });
     }
 
-    /// Notes that the runtime has answered, and asked for its next event at `now_us`.
+    /// Records that the runtime has responded, and requested its next event at `now_us`.
     pub(crate) fn runtime_done(&self, post: &Post, now_us: u64) {
         self.end_line();
         let latency_us = post.answered_us.saturating_sub(post.taken_us);
@@ -229,7 +229,7 @@ impl Hub {
         });
     }
 
-    /// Notes that the runtime has not answered and never will.
+    /// Records that the runtime has not responded and never will.
     pub(crate) fn runtime_failed(
         &self,
         invocation: &Invocation,
@@ -247,8 +247,8 @@ impl Hub {
         });
     }
 
-    /// Emits the report of an ended invocation. `overhead_us` is the time in which the invocation
-    /// waited for its extensions alone.
+    /// Emits the report of a completed invocation. `overhead_us` is the time in which the
+    /// invocation waited only for its extensions.
     pub(crate) fn report(&self, report: &Report<'_>, trace_id: &str, overhead_us: Option<u64>) {
         let span = |overhead_us| {
             let start = self.clock.unix_ms().saturating_sub(overhead_us / 1_000);
@@ -275,7 +275,7 @@ impl Hub {
         let mut part = std::mem::take(part);
         let mut lines = Vec::new();
         for mut piece in bytes.split_inclusive(|byte| *byte == b'\n') {
-            // The part of a line above the greatest length becomes the next event.
+            // The part of a line beyond the maximum length becomes the next event.
             while !piece.is_empty() {
                 let room = LINE_MAX_BYTES - part.len();
                 let (taken, left) = piece.split_at(piece.len().min(room));
@@ -295,8 +295,8 @@ impl Hub {
         }
     }
 
-    /// Ends the function's unfinished line when its invocation has ended. It becomes an event of
-    /// its own, as in the log.
+    /// Flushes the function's unfinished line when its invocation has completed. It becomes an
+    /// event of its own, as in the log.
     fn end_line(&self) {
         let now = self.clock.unix_ms();
         let mut inner = self.inner();
@@ -372,7 +372,8 @@ impl Hub {
         }
     }
 
-    /// Sends all waiting events now, because the sandbox ends. Later events are sent at once.
+    /// Sends all waiting events now, because the sandbox is shutting down. Later events are sent
+    /// immediately.
     pub(crate) fn flush(&self) {
         for subscriber in &self.inner().subscribers {
             subscriber.batcher().flush();

@@ -19,7 +19,7 @@ const SWEEP_EVERY: Duration = Duration::from_secs(1);
 const PROVISION_EVERY: Duration = Duration::from_millis(100);
 
 impl Worker {
-    /// Starts the tasks that look after the worker's own resources.
+    /// Starts the tasks that maintain the worker's own resources.
     pub(super) fn tend(&self, options: &Options) {
         let engine = Arc::clone(&self.engine);
         let token = self.streams.clone();

@@ -1,4 +1,4 @@
-//! The shared parts of the native driver's tests: a driver, a root made of the host's /usr, and
+//! The shared parts of the native driver's tests: a driver, a root built from the host's /usr, and
 //! functions that run a script.
 
 #![expect(dead_code, reason = "each test program uses a part of it")]
@@ -98,12 +98,12 @@ impl Bench {
         self.driver.start(self.spec(argv)).await.expect("start")
     }
 
-    /// Runs a shell script, and returns its output and its end.
+    /// Runs a shell script, and returns its output and its exit report.
     pub(crate) async fn sh(&self, script: &str) -> (String, ExitReport) {
         finish(self.start(&["/bin/sh", "-c", script]).await).await
     }
 
-    /// Runs a Python script, and returns its output and its end.
+    /// Runs a Python script, and returns its output and its exit report.
     pub(crate) async fn python(&self, script: &str) -> (String, ExitReport) {
         finish(
             self.start(&["/usr/bin/python3", "-I", "-S", "-c", script])
@@ -123,7 +123,7 @@ for name in ('memory.max', 'memory/memory.limit_in_bytes'):
 print(min(seen), flush=True)
 ";
 
-/// Makes the directories that a root must have. The host's programs are mounted at /usr.
+/// Creates the directories that a root must have. The host's programs are mounted at /usr.
 pub(crate) fn make_root(root: &Path) {
     for directory in ["usr", "proc", "sys", "dev", "tmp", "etc", "opt", "var/task"] {
         std::fs::create_dir_all(root.join(directory)).expect("make a directory");
@@ -131,7 +131,7 @@ pub(crate) fn make_root(root: &Path) {
     for name in ["bin", "sbin", "lib", "lib64"] {
         symlink(format!("usr/{name}"), root.join(name)).expect("make a link");
     }
-    // The temporary directory belongs to root alone, but the sandbox's user must be able to enter
+    // The temporary directory belongs only to root, but the sandbox's user must be able to enter
     // it.
     let open = std::fs::Permissions::from_mode(0o755);
     std::fs::set_permissions(root, open).expect("open the root");

@@ -29,7 +29,7 @@ pub(super) fn size(entry: &Entry) -> usize {
         }
 }
 
-/// Cuts `entries` after `max_bytes`, but leaves at least one.
+/// Truncates `entries` after `max_bytes`, but leaves at least one.
 pub(super) fn limit(entries: &mut Vec<Entry>, max_bytes: usize) {
     let mut bytes = 0_usize;
     let keep = entries

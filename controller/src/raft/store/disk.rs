@@ -1,4 +1,4 @@
-//! The database of one node's log: its identity, and the data that is read at the start.
+//! The database of one node's log: its identity, and the data that is read at startup.
 //! [`super::writer`] writes the log. The engine is behind the storage interface.
 
 use std::io;
@@ -17,7 +17,7 @@ use crate::raft::measurements::Measurements;
 use crate::raft::storage::{LogChange, LogEngine, LogKey, LogValues, Storage};
 use crate::raft::types::{Entry, LogId, Vote};
 
-/// The version of this layout. A newer version is refused.
+/// The version of this layout. A newer version is rejected.
 const FORMAT_VERSION: u32 = 1;
 /// Number of keys that are deleted in one batch while opening.
 const DELETE_STEP: usize = 512;
@@ -31,7 +31,7 @@ const KEY_FORMAT: &[u8] = b"format";
 const KEY_NODE: &[u8] = b"node_id";
 const KEY_CLUSTER: &[u8] = b"cluster_id";
 /// The key of the disk's id, which no other disk has. The id is random, and is written only when
-/// the log is made.
+/// the log is created.
 pub(super) const KEY_DISK: &[u8] = b"disk";
 
 const REJOIN: &str =
@@ -40,7 +40,7 @@ const REJOIN: &str =
 /// The reasons why a log could not be opened.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
-    /// The directory cannot be made or read, or another process has it open.
+    /// The directory cannot be created or read, or another process has it open.
     #[error("cannot open the database")]
     Io(#[source] io::Error),
     /// sled found its own files damaged.
@@ -92,7 +92,7 @@ pub(super) struct Disk {
     pub(super) engine: Arc<dyn LogEngine>,
 }
 
-/// The data that a node reads at its start.
+/// The data that a node reads at startup.
 #[derive(Debug, Default)]
 pub(super) struct Recovered {
     pub(super) vote: Option<Vote>,
@@ -115,7 +115,7 @@ pub(in crate::raft) struct Owner {
 }
 
 impl Disk {
-    /// Opens or makes the database in `dir` for this node and reads the log. Blocks.
+    /// Opens or creates the database in `dir` for this node and reads the log. Blocks.
     pub(super) fn open(
         storage: &dyn Storage,
         dir: &Path,
@@ -205,7 +205,7 @@ impl Disk {
     fn recover(&self) -> Result<Recovered, OpenError> {
         let purged = self.mark_log_id(KEY_PURGED)?;
         if let Some(purged) = &purged {
-            // A crash between the two steps of a purge leaves entries below its mark.
+            // A crash between the two steps of a purge leaves entries below its marker.
             let mut from = record::key(0, 0);
             while let Some(next) = self.delete_step(from, purged.index)? {
                 from = next;
@@ -220,7 +220,7 @@ impl Disk {
             cache.push(entry);
             cache.shrink(last.map(|last| last.index));
         }
-        // The mark is written without a flush, and may be ahead of the entries on disk.
+        // The marker is written without a flush, and may be ahead of the entries on disk.
         let committed = self
             .mark_log_id(KEY_COMMITTED)?
             .filter(|committed| Some(*committed) <= last);
@@ -369,7 +369,7 @@ fn decode<T: Message + Default>(bytes: &[u8]) -> Result<T, OpenError> {
     T::decode(bytes).map_err(|error| OpenError::Damaged(error.to_string()))
 }
 
-/// Returns the encoding of a vote's mark.
+/// Returns the encoding of a vote's marker.
 pub(super) fn encode_vote(vote: &Vote) -> Vec<u8> {
     codec::vote_to_pb(vote).encode_to_vec()
 }

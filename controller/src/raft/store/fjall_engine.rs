@@ -17,7 +17,7 @@ const MEMTABLE_BYTES: u64 = 32 * 1024 * 1024;
 /// The size of the journals on disk, bytes. At this size, tables are written so that journals can
 /// be deleted.
 const JOURNAL_BYTES: u64 = 128 * 1024 * 1024;
-/// Number of worker threads. A worker that begins a new table in memory waits for room in a queue
+/// Number of worker threads. A worker that starts a new table in memory waits for room in a queue
 /// that only workers empty (fjall 3.1). A single worker would wait for itself for ever. There is
 /// one worker for each of the two keyspaces, and one that continues to read.
 const WORKERS: usize = 3;
@@ -30,7 +30,7 @@ pub(crate) struct FjallEngine {
 }
 
 impl FjallEngine {
-    /// Opens or makes the database in `dir`. Blocks.
+    /// Opens or creates the database in `dir`. Blocks.
     pub(crate) fn open(dir: &Path) -> io::Result<Self> {
         fs::create_dir_all(dir)?;
         let db = Database::builder(dir)
@@ -97,7 +97,7 @@ impl LogEngine for FjallEngine {
 }
 
 /// Returns the error for a failure of fjall. An error that is not from the file system means
-/// damage, or a fault of fjall that only a new database can repair.
+/// damage, or a bug in fjall that only a new database can repair.
 fn failed(error: fjall::Error) -> io::Error {
     match error {
         fjall::Error::Io(error) => error,

@@ -28,7 +28,7 @@ fn vote() -> Vote {
     Vote::new_committed(4, 2)
 }
 
-/// Returns one entry of each kind, and one that is cut into two values.
+/// Returns one entry of each kind, and one that is split into two values.
 fn entries() -> Vec<Entry> {
     let nodes: BTreeMap<u64, Member> = (1..=4)
         .map(|id| (id, Member::at(format!("host-{id}:7400"))))
@@ -59,7 +59,7 @@ fn open(dir: &Path) -> LogStore {
     LogStore::open(&storage, dir, &owner, None, &measurements).unwrap()
 }
 
-/// Opens the database again. sled releases its lock when its last thread has ended, and reports
+/// Opens the database again. sled releases its lock when its last thread has exited, and reports
 /// that nowhere.
 fn reopen(dir: &Path) -> sled::Db {
     for _ in 0..1_000 {

@@ -4,12 +4,12 @@
 //! openraft ──append──> cache (readable at once) ──queue──> writer thread ──flush, fdatasync──> callback
 //! ```
 //!
-//! The log keeps these promises:
+//! The log gives these guarantees:
 //!
 //! - An append or vote is reported only when it would survive a power cut.
 //! - The log on disk never has a hole.
 //! - The log is never purged past the newest durable snapshot.
-//! - Unreadable data at the start is refused with advice, and not repaired by a guess.
+//! - Unreadable data at startup is rejected with advice, and not repaired by guessing.
 //!
 //! Snapshots are in another module.
 
@@ -103,8 +103,8 @@ impl Shared {
     }
 }
 
-/// Makes the log of a node that begins with this vote and a snapshot. The log is durable when this
-/// returns. Blocks.
+/// Creates the log of a node that starts with this vote and a snapshot. The log is durable when
+/// this returns. Blocks.
 pub(super) fn seed(
     storage: &dyn Storage,
     dir: &Path,
@@ -118,7 +118,7 @@ pub(super) fn seed(
 }
 
 impl LogStore {
-    /// Opens or makes the log in `dir`. Blocks for as long as the log is read.
+    /// Opens or creates the log in `dir`. Blocks for as long as the log is read.
     pub(super) fn open(
         storage: &Arc<dyn Storage>,
         dir: &Path,
@@ -167,7 +167,7 @@ impl LogStore {
     }
 
     /// Returns a receiver that gets `Some(reason)` once the log can no longer be written. The
-    /// process must then end.
+    /// process must then exit.
     pub(super) fn fatal(&self) -> watch::Receiver<Option<String>> {
         self.shared.fatal.clone()
     }
@@ -187,7 +187,7 @@ impl LogStore {
         self.shared.state().last
     }
 
-    /// Flushes, ends the writer and closes the directory.
+    /// Flushes, stops the writer and closes the directory.
     pub(super) async fn close(&self) -> io::Result<()> {
         let result = self.ask(Op::Stop).await;
         let disk = {

@@ -1,8 +1,8 @@
-//! The form of an entry in sled. An entry is cut into values small enough that sled never puts them
-//! into its `blobs/` files, since sled does not fsync these.
+//! The encoding of an entry in sled. An entry is split into values small enough that sled never
+//! puts them into its `blobs/` files, since sled does not fsync these.
 //!
 //! Key: index (u64, big-endian), part (u16, big-endian). Value of part 0: number of parts (u16),
-//! CRC-32 of the whole encoding (u32), first piece. Value of the other parts: the piece.
+//! CRC-32 of the whole encoding (u32), first chunk. Value of the other parts: the chunk.
 
 use prost::Message;
 
@@ -16,7 +16,7 @@ const HEADER_BYTES: usize = 6;
 /// Largest encoded entry, bytes: a command of the largest size with its log id, or a membership.
 const MAX_ENTRY_BYTES: usize = crate::raft::MAX_LARGE_COMMAND_BYTES + 4 * 1024;
 
-/// The faults of an entry on disk, or of one to be written.
+/// The ways in which an entry on disk, or one to be written, can be invalid.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RecordError {
     #[error("entry {index} has {bytes} bytes, more than {MAX_ENTRY_BYTES}")]
@@ -42,7 +42,7 @@ pub(crate) fn parse_key(key: &[u8]) -> Option<(u64, u16)> {
     Some((u64::from_be_bytes(*index), u16::from_be_bytes(part)))
 }
 
-/// Cuts an entry into values.
+/// Splits an entry into values.
 pub(crate) fn encode(entry: &Entry) -> Result<Vec<KeyValue>, RecordError> {
     let index = entry.log_id.index;
     let encoded = codec::entry_to_pb(entry).encode_to_vec();

@@ -11,7 +11,8 @@ use crate::raft::storage::{LogChange, LogEngine, LogKey, LogValues};
 /// The size of sled's page cache, bytes. The log is small, and the store itself caches its recent
 /// part.
 const CACHE_BYTES: u64 = 32 * 1024 * 1024;
-/// Number of tries to get the lock. A process that was just killed may still hold it for a moment.
+/// Number of attempts to acquire the lock. A process that was just killed may still hold it for a
+/// moment.
 const LOCK_ATTEMPTS: u32 = 50;
 const LOCK_PAUSE: Duration = Duration::from_millis(100);
 
@@ -24,7 +25,7 @@ pub(crate) struct SledEngine {
 }
 
 impl SledEngine {
-    /// Opens or makes the database in `dir`. Blocks.
+    /// Opens or creates the database in `dir`. Blocks.
     pub(crate) fn open(dir: &Path) -> io::Result<Self> {
         fs::create_dir_all(dir)?;
         let db = open_db(dir)?;
@@ -87,7 +88,7 @@ impl LogEngine for SledEngine {
 }
 
 /// Returns the error for a failure of sled. An error that is not from the file system means damage,
-/// or a fault of sled that only a new database can repair.
+/// or a bug in sled that only a new database can repair.
 fn failed(error: sled::Error) -> io::Error {
     match error {
         sled::Error::Io(error) => error,
@@ -119,10 +120,10 @@ fn open_db(dir: &Path) -> io::Result<sled::Db> {
     }
 }
 
-/// Removes the rest of an incomplete snapshot of sled's pages. The disk was full, or the process
-/// was killed. sled (0.34) is meant to ignore such files, but looks for another name. It then reads
-/// one as the newest snapshot, and reports the database as corrupted. The snapshot before still
-/// exists until the new one has its name.
+/// Removes the remains of an incomplete snapshot of sled's pages. The disk was full, or the process
+/// was killed. sled (0.34) is meant to ignore such files, but looks for a different name. It then
+/// reads one as the newest snapshot, and reports the database as corrupted. The previous snapshot
+/// still exists until the new one has its final name.
 fn remove_torn(dir: &Path) -> io::Result<()> {
     for entry in fs::read_dir(dir)? {
         let path = entry?.path();

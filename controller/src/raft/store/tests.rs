@@ -148,7 +148,7 @@ async fn a_snapshot_of_pages_that_was_not_written_to_its_end_is_no_damage() {
     log.close().await.unwrap();
 }
 
-/// A replaced disk has another id, even if the node has the same name.
+/// A replaced disk has a different id, even if the node has the same name.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_disk_keeps_the_id_it_was_made_with() {
     let dir = tempfile::tempdir().unwrap();
@@ -184,7 +184,7 @@ async fn a_directory_of_another_node_or_cluster_is_refused() {
     }
 }
 
-/// A crash between the purge mark and the deletion of entries leaves entries below the mark.
+/// A crash between the purge marker and the deletion of entries leaves entries below the marker.
 #[tokio::test(flavor = "multi_thread")]
 async fn entries_below_the_purge_mark_are_deleted_on_open() {
     let dir = tempfile::tempdir().unwrap();

@@ -1,6 +1,6 @@
-//! Tests of a power cut in the middle of unsynced writes. The real files of both engines are cut at
-//! many places. All synced data must be there. Of the later writes there must be some first part,
-//! each write complete.
+//! Tests of a power cut in the middle of unsynced writes. The real files of both engines are
+//! truncated at many offsets. All synced data must survive. The later writes that survive must form
+//! a prefix, with each write complete.
 //!
 //! A disk that keeps later blocks and loses earlier ones is not tested.
 
@@ -24,11 +24,10 @@ const CUTS: usize = 40;
 const BLOCK: usize = 4096;
 
 type Open = fn(&Path) -> io::Result<Arc<dyn LogEngine>>;
-/// All entries, and two marks.
+/// All entries, and two markers.
 type State = (Vec<(LogKey, Vec<u8>)>, [Option<Vec<u8>>; 2]);
 
-/// Carries out the `n`th write: marks, or entries. The first entry replaces one of the write
-/// before.
+/// Performs the `n`th write: markers, or entries. The first entry replaces one of the write before.
 fn write(engine: &dyn LogEngine, n: u64) {
     let mut value = n.to_be_bytes().to_vec();
     value.resize(400, 7);
@@ -62,7 +61,7 @@ fn copy_others(from: &Path, to: &Path, name: &str) {
     }
 }
 
-/// Cuts the file `name`, in which the engine stores its writes.
+/// Truncates the file `name`, in which the engine stores its writes.
 fn cut_at_many_places(open: Open, name: &str) {
     let live = tempfile::tempdir().unwrap();
     let others = tempfile::tempdir().unwrap();

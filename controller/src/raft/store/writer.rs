@@ -1,7 +1,7 @@
 //! The only thread that writes the log. It takes all queued operations, writes them, flushes once
-//! for all of them (group commit), and only then reports the results. An error ends the thread.
-//! After a failed fsync the contents of the disk are unknown, so the process must end. On a
-//! simulated disk the writer is a task, which waits for the length of a flush.
+//! for all of them (group commit), and only then reports the results. An error terminates the
+//! thread. After a failed fsync the contents of the disk are unknown, so the process must exit. On
+//! a simulated disk the writer is a task, which waits for the duration of a flush.
 
 use std::collections::VecDeque;
 use std::io;
@@ -18,10 +18,10 @@ use crate::raft::measurements::Measurements;
 use crate::raft::storage::{LogChange, LogKey, Storage};
 use crate::raft::types::TypeConfig;
 
-/// Number of operations that may wait. Each is at most one append of openraft, so this limits
-/// memory. A full queue slows down Raft, and not the machine.
+/// Maximum queued operations. Each is at most one append of openraft, so this limits memory. A full
+/// queue slows down Raft, and not the machine.
 pub(super) const QUEUE: usize = 1_024;
-/// The highest number of operations, and of bytes, that are written between two flushes. The limits
+/// The maximum number of operations, and of bytes, that are written between two flushes. The limits
 /// keep one flush well below an election timeout.
 const GROUP_OPS: usize = 512;
 const GROUP_BYTES: usize = 4 * 1024 * 1024;
@@ -36,17 +36,17 @@ pub(super) enum Op {
     },
     /// Write the vote, and make it durable.
     Vote(Vec<u8>, Done),
-    /// Write the committed mark. It becomes durable with the next flush.
+    /// Write the committed marker. It becomes durable with the next flush.
     Committed(Option<Vec<u8>>),
     /// Delete all entries after this one, and make that durable.
     TruncateAfter(Option<u64>, Done),
-    /// Write the purge mark and make it durable. Delete the entries some time later.
+    /// Write the purge marker and make it durable. Delete the entries some time later.
     Purge {
         mark: Vec<u8>,
         upto: u64,
         done: Done,
     },
-    /// Flush and end.
+    /// Flush and exit.
     Stop(Done),
 }
 
@@ -75,7 +75,7 @@ enum Taken {
     Closed,
 }
 
-/// The other tasks for a group besides its write.
+/// The work that remains for a group after its write.
 struct AfterWrite {
     waiters: Vec<Waiter>,
     flush: bool,
@@ -95,10 +95,10 @@ impl AfterWrite {
 pub(super) struct Writer {
     disk: Disk,
     queue: mpsc::Receiver<Op>,
-    /// The index of the last entry that reads from the tree see.
+    /// The index of the last entry that is visible to reads from the tree.
     written: watch::Sender<Option<u64>>,
     fatal: watch::Sender<Option<String>>,
-    /// The measurements for elections, which get the length of each flush.
+    /// The measurements for elections, which get the duration of each flush.
     measurements: Arc<Measurements>,
     /// The index up to which entries are still to be deleted.
     purging: Option<u64>,
@@ -108,12 +108,12 @@ pub(super) struct Writer {
     batch: Vec<LogChange>,
     batch_last: Option<u64>,
     batch_bytes: usize,
-    /// The newest committed mark of a group. It is written once, after the group's entries.
+    /// The newest committed marker of a group. It is written once, after the group's entries.
     committed: Option<Option<Vec<u8>>>,
 }
 
 impl Writer {
-    /// Makes the writer of the log on `disk`, which begins with entry `first`.
+    /// Creates the writer of the log on `disk`, which starts with entry `first`.
     pub(super) fn new(
         disk: Disk,
         first: u64,
@@ -334,7 +334,7 @@ impl Writer {
     }
 
     /// Deletes a few purged entries. They need no flush of their own. If a crash brings entries
-    /// back, they are deleted again at the next start, and their mark is already durable.
+    /// back, they are deleted again at the next start, and their marker is already durable.
     fn purge_step(&mut self) -> io::Result<()> {
         let Some(upto) = self.purging else {
             return Ok(());

@@ -1,4 +1,4 @@
-//! Tests of the meaning of answers, and of the number of attempts.
+//! Tests of response handling and retry counts.
 
 use hearth_node::config::HumanDuration;
 use tokio::net::TcpSocket;
@@ -7,7 +7,7 @@ use super::server::{Answer, Server, done, queue_url, says};
 use super::*;
 use crate::client::ANSWER_MAX_BYTES;
 
-/// Returns a refusal in the protocol of a service.
+/// Returns an error response in the protocol of a service.
 fn refusal(service: Service, status: u16, code: &str) -> Answer {
     let body = match service {
         Service::DynamoDb | Service::EventBridge | Service::Kinesis | Service::Kms => {
@@ -116,8 +116,8 @@ async fn a_server_that_does_not_listen_is_unreachable() {
 async fn no_more_of_an_answer_is_read_than_any_service_says() {
     for service in ALL {
         let huge = || "x".repeat(4 * ANSWER_MAX_BYTES);
-        // A success is not asked for again, although its answer is too long. A fault stays a fault,
-        // however long its answer is.
+        // A success is not retried, even if its response is too long. A failure stays a failure,
+        // however long its response is.
         let server = Server::start([says(503, huge()), says(200, huge())]).await;
         let error = tell(&services(&server), service).await.unwrap_err();
         let limit_bytes = ANSWER_MAX_BYTES;

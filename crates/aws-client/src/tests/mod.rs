@@ -1,5 +1,5 @@
 //! Tests of all services with a scripted server on loopback that checks every signature. They test
-//! the requests, the meaning of answers and the number of attempts.
+//! the requests, response handling and the number of attempts.
 
 mod answers;
 mod requests;
@@ -48,7 +48,7 @@ fn sender() -> Sender<'static> {
 }
 
 /// Returns the options for all services at one server, with a key. The timeout is an argument,
-/// because tests of silence need a short one.
+/// because timeout tests need a short one.
 fn options(server: &Server, timeout: HumanDuration) -> ServicesOptions {
     let endpoint = EndpointOptions {
         url: server.url(),

@@ -56,11 +56,11 @@ async fn urls_of_queues_are_remembered_until_the_queue_is_deleted() {
         queue_url("http://sqs.invalid/1/old"),
         message_sent(),
         message_sent(),
-        // The queue was deleted and made again.
+        // The queue was deleted and recreated.
         missing(),
         queue_url("http://sqs.invalid/1/new"),
         message_sent(),
-        // The queue was deleted for good.
+        // The queue was deleted permanently.
         missing(),
         missing(),
     ];

@@ -5,7 +5,7 @@ use hearth_node::config::HumanDuration;
 use super::server::{KEY_ID, NOW_MS, SECRET, Server, message_sent, says};
 use super::*;
 
-/// Returns an answer of STS, with credentials that end in `lasting_s` seconds.
+/// Returns an STS response, with credentials that expire in `lasting_s` seconds.
 fn given(lasting_s: i64) -> server::Answer {
     let now = i64::try_from(NOW_MS / 1_000).unwrap();
     let end = time::OffsetDateTime::from_unix_timestamp(now + lasting_s).unwrap();

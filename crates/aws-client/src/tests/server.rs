@@ -21,7 +21,7 @@ use crate::Service;
 
 pub(super) const KEY_ID: &str = "AKIDEXAMPLE";
 pub(super) const SECRET: &str = "hush/hush+hush";
-/// The present time for client and server.
+/// The current time for client and server.
 pub(super) const NOW_MS: u64 = 1_574_632_367_333;
 
 /// The server's reaction to a request.
@@ -31,7 +31,7 @@ pub(super) enum Answer {
     Says(u16, String),
     /// A redirect.
     Leads(String),
-    /// No answer. The connection stays open.
+    /// No response. The connection stays open.
     Silence,
 }
 
@@ -39,7 +39,7 @@ pub(super) fn says(status: u16, body: impl Into<String>) -> Answer {
     Answer::Says(status, body.into())
 }
 
-/// Returns the service's answers to a successful request. For a queue the first one has its URL.
+/// Returns the service's responses to a successful request. For a queue the first one has its URL.
 pub(super) fn done(service: Service) -> Vec<Answer> {
     let body = match service {
         Service::EventBridge => r#"{"FailedEntryCount":0,"Entries":[{"EventId":"e"}]}"#,
@@ -58,7 +58,7 @@ pub(super) fn done(service: Service) -> Vec<Answer> {
     vec![says(200, body)]
 }
 
-/// Returns an answer with a queue's URL. The client must never contact the URL's host.
+/// Returns a response with a queue's URL. The client must never contact the URL's host.
 pub(super) fn queue_url(url: &str) -> Answer {
     says(200, format!("{{\"QueueUrl\":\"{url}\"}}"))
 }

@@ -21,8 +21,8 @@ use crate::shape::{Kind, Shape};
 pub struct Model {
     /// The service's name in credential scopes.
     pub name: &'static str,
-    /// The service's ID in small letters without spaces: `apigatewayv2`. It is unique, but two
-    /// services may share a name in credential scopes, as those of API Gateway do.
+    /// The service's ID in lowercase without spaces: `apigatewayv2`. It is unique, but two services
+    /// may share a name in credential scopes, as those of API Gateway do.
     pub client: &'static str,
     /// The version of the API.
     pub version: &'static str,
@@ -31,13 +31,13 @@ pub struct Model {
     pub operations: &'static [Operation],
     /// All shapes that inputs and outputs are made of, alphabetically.
     pub shapes: &'static [&'static Shape],
-    /// The code of an input that breaks a constraint.
+    /// The error code for an input that violates a constraint.
     pub invalid: ErrorCode,
-    /// The code of a body that is not JSON.
+    /// The error code for a body that is not JSON.
     pub malformed: ErrorCode,
     /// The same API in an older protocol, which the service speaks too.
     pub older: Option<Box<Model>>,
-    /// The beginning of errors' names in bodies. It is empty if they have none.
+    /// The prefix of error names in bodies. Empty if they have none.
     pub error_prefix: &'static str,
 }
 
@@ -59,7 +59,7 @@ pub enum Protocol {
     /// awsQuery: the input is a form, and the output is XML.
     Query {
         namespace: &'static str,
-        /// The names of lists and maps without an element of their own.
+        /// The names of lists and maps without a wrapper element.
         flat: Option<&'static Flat>,
     },
     /// ec2Query: as awsQuery, but members have other names on the wire, and lists in forms have no
@@ -76,8 +76,8 @@ impl Protocol {
     }
 }
 
-/// The form of lists and maps that have no element of their own: each of their elements has a name that
-/// is not in the model, as in `Attribute.1.Name`.
+/// The encoding of flattened lists and maps, which have no wrapper element: each of their elements
+/// has a name that is not in the model, as in `Attribute.1.Name`.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Flat {
     /// The members, each with the name of its elements. Elements that are structures have the name of
@@ -85,7 +85,7 @@ pub struct Flat {
     pub names: &'static [(&'static str, &'static str)],
     /// The members whose keys are called `Key`. Others are called `Name`.
     pub keyed: &'static [&'static str],
-    /// The member that the address of a request stands for.
+    /// The member that the request URL supplies.
     pub address: &'static str,
 }
 
@@ -156,14 +156,14 @@ impl Model {
         read::model(text).expect("a test reads every model")
     }
 
-    /// Sets the code of an input that breaks a constraint.
+    /// Sets the error code for an input that violates a constraint.
     #[must_use]
     pub fn refusing_with(mut self, invalid: ErrorCode) -> Self {
         self.invalid = invalid;
         self
     }
 
-    /// Adds the query protocol, in the form that has flat lists and maps.
+    /// Adds the query protocol, in the variant with flattened lists and maps.
     #[must_use]
     pub fn also_in_forms(mut self, namespace: &'static str, flat: &'static Flat) -> Self {
         let older = Self {
@@ -205,19 +205,19 @@ impl Model {
         let (name, _) = error.code().in_json();
         match self.error_prefix {
             "" => name.to_owned(),
-            // The check of constraints is a part of all services.
+            // Constraint validation is shared by all services.
             _ if error.code() == codes::VALIDATION => format!("com.amazon.coral.validate#{name}"),
             prefix => format!("{prefix}{name}"),
         }
     }
 
-    /// Returns the shape with a name.
+    /// Returns the shape with this name.
     pub fn shape(&self, name: &str) -> Option<&'static Shape> {
         let found = self.shapes.binary_search_by(|one| one.name.cmp(name));
         found.ok().map(|index| self.shapes[index])
     }
 
-    /// Returns the operation with a name.
+    /// Returns the operation with this name.
     pub fn operation(&self, name: &str) -> Option<&'static Operation> {
         let found = self.operations.binary_search_by(|one| one.name.cmp(name));
         found.ok().map(|index| &self.operations[index])

@@ -1,4 +1,4 @@
-//! The parser of a model's file. It makes the tables that requests are compared with.
+//! Parses a model file into the tables that requests are matched against.
 
 use std::collections::BTreeMap;
 
@@ -55,7 +55,7 @@ fn with_older(mut model: Model, metadata: &'static source::Metadata) -> Result<M
     Ok(model.in_protocol(model.protocol, Some(json)))
 }
 
-/// Returns a service's ID in small letters without spaces: `API Gateway` -> `apigateway`.
+/// Returns a service's ID in lowercase without spaces: `API Gateway` -> `apigateway`.
 fn client(service_id: &str) -> &'static str {
     let name = service_id.replace(' ', "").to_ascii_lowercase();
     name.leak()
@@ -88,15 +88,15 @@ fn named(protocol: &str, metadata: &'static source::Metadata) -> Result<Protocol
     })
 }
 
-/// The levels of a structure that contains itself, such as a filter of filters. The constraints of
+/// The maximum depth of a recursive structure, such as a filter of filters. The constraints of
 /// deeper values are not checked.
 const NESTED_MAX: u8 = 3;
 
-/// The shapes that are made already. `None`: the shape is being made.
+/// The shapes built so far. `None`: the shape is still being built.
 struct Shapes {
     source: &'static Source,
     made: BTreeMap<&'static str, Option<&'static Shape>>,
-    /// The level within a structure that contains itself.
+    /// The current depth within a recursive structure.
     level: u8,
 }
 
@@ -157,8 +157,8 @@ impl Shapes {
         Ok(shape)
     }
 
-    /// Returns a structure for a place within itself. It is made again for each level, because shapes
-    /// have no loops. The last one has no members.
+    /// Returns a structure for use inside itself. It is rebuilt for each level, because shapes
+    /// cannot form cycles. The last level has no members.
     fn nested(&self, name: &'static str) -> Result<&'static Shape, Fault> {
         if self.level >= NESTED_MAX {
             return Ok(Box::leak(Box::new(Shape {
@@ -233,7 +233,7 @@ impl Shapes {
         shape.ok_or_else(|| "a collection has no element".to_owned())
     }
 
-    /// Makes a member of a structure. Event streams are not members, because other code frames
+    /// Builds a member of a structure. Event streams are not members, because other code frames
     /// them.
     fn member(
         &mut self,

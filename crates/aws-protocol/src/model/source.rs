@@ -148,7 +148,7 @@ pub struct Member {
     pub location_name: Option<String>,
 }
 
-/// A JSON object in the order of its text.
+/// A JSON object that preserves key order.
 #[derive(Debug)]
 pub struct Ordered<T>(pub Vec<(String, T)>);
 

@@ -1,8 +1,8 @@
 //! smithy-rpc-v2-cbor: the operation is in the path, and the input and the output are CBOR. Source:
 //! <https://smithy.io/2.0/additional-specs/protocols/smithy-rpc-v2.html>
 //!
-//! Services with this protocol speak awsJson1.0 and the query protocol, too. Clients of the latter
-//! find its error codes in a header.
+//! Services with this protocol support awsJson1.0 and the query protocol, too. Clients of the
+//! latter find its error codes in a header.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -31,7 +31,7 @@ const NEGATIVE: u8 = 1;
 const BYTES: u8 = 2;
 const TEXT: u8 = 3;
 const MAP: u8 = 5;
-/// The first byte of a list without a length, and the byte at its end. AWS writes lists so.
+/// The start byte of an indefinite-length list, and its terminator. AWS encodes lists this way.
 const LIST: u8 = 0x9f;
 const END: u8 = 0xff;
 /// The first bytes of simple values.
@@ -83,7 +83,7 @@ fn read(value: Cbor) -> Option<Value> {
     cbor::json(value, read)
 }
 
-/// Returns the response of a success.
+/// Encodes a success response.
 pub(crate) fn encode(operation: &Operation, output: &Answer, request_id: &str) -> Response<Bytes> {
     let mut body = Vec::new();
     if let Some(shape) = operation.output {
@@ -92,7 +92,7 @@ pub(crate) fn encode(operation: &Operation, output: &Answer, request_id: &str) -
     respond(StatusCode::OK, body, request_id)
 }
 
-/// Returns the response of a failure.
+/// Encodes an error response.
 pub(crate) fn encode_error(model: &Model, error: &ApiError, request_id: &str) -> Response<Bytes> {
     let (_, status) = error.code().in_json();
     let mut document = json!({ "__type": model.error_type(error) });

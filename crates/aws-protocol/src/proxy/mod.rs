@@ -1,8 +1,8 @@
-//! HTTP requests as events of functions, and functions' answers as HTTP responses. URLs of
-//! functions and the APIs of API Gateway share these rules.
+//! Converts HTTP requests to function events, and function results to HTTP responses. Function URLs
+//! and API Gateway APIs share these rules.
 //!
 //! - [`request`] has the parts of an event.
-//! - [`reply`] reads the function's answer, and [`prelude`] the beginning of a streamed answer.
+//! - [`reply`] parses the function's response, and [`prelude`] the start of a streamed response.
 
 pub mod prelude;
 pub mod reply;

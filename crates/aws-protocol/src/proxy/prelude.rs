@@ -1,13 +1,13 @@
-//! The beginning of a streamed response, with its status and headers. It is a JSON document,
-//! followed by eight zero bytes. It arrives in parts that can be cut at any byte.
+//! The start of a streamed response, with its status and headers. It is a JSON document, followed
+//! by eight zero bytes. It arrives in chunks that may be split at any byte.
 
 use bytes::{Bytes, BytesMut};
 
 use super::reply::{Head, Malformed, Said};
 
-/// The content type of responses that begin with a prelude.
+/// The content type of responses that start with a prelude.
 const CONTENT_TYPE: &str = "application/vnd.awslambda.http-integration-response";
-/// The content type of a body if the function names none.
+/// The default content type if the function sets none.
 pub const UNNAMED: &str = "application/octet-stream";
 
 const END: [u8; 8] = [0; 8];
@@ -15,7 +15,7 @@ const END: [u8; 8] = [0; 8];
 /// the head of a response.
 const PRELUDE_MAX_BYTES: usize = 64 << 10;
 
-/// Whether a response of this type begins with a prelude.
+/// Whether a response of this type starts with a prelude.
 pub fn is_announced(content_type: &str) -> bool {
     let kind = content_type.split(';').next().unwrap_or_default();
     kind.trim().eq_ignore_ascii_case(CONTENT_TYPE)
@@ -28,13 +28,13 @@ pub struct Prelude {
 }
 
 impl Prelude {
-    /// Adds a part. Returns the head and the beginning of the body once the head is complete. After
-    /// that, no part may be added.
+    /// Adds a chunk. Returns the head and the start of the body once the head is complete. After
+    /// that, no chunk may be added.
     ///
     /// # Errors
     /// The document is too long or invalid.
     pub fn push(&mut self, part: &[u8]) -> Result<Option<(Head, Bytes)>, Malformed> {
-        // The eight zero bytes may be cut at any byte.
+        // The eight zero bytes may be split across chunks.
         let from = self.read.len().saturating_sub(END.len() - 1);
         let room = (PRELUDE_MAX_BYTES + END.len()).saturating_sub(self.read.len());
         let (looked_at, rest) = part.split_at(part.len().min(room));
@@ -52,7 +52,7 @@ impl Prelude {
         let mut body = self.read.split_off(at + END.len());
         let said: Said<'_> =
             hearth_bounded::json::from_slice(&self.read[..at]).map_err(|_| Malformed)?;
-        // AWS's client for Rust, and so its web adapter, writes a repeated header as a list.
+        // AWS's Rust client, and so its web adapter, writes a repeated header as a list.
         let head = Head::said(said, UNNAMED, true)?;
         body.extend_from_slice(rest);
         Ok(Some((head, body.freeze())))

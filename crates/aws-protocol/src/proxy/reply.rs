@@ -1,9 +1,9 @@
-//! The HTTP response that a function's answer means at its URL, and at an HTTP API with the payload
-//! format 2.0. "If your function returns valid
-//! JSON and doesn't return a `statusCode`, Lambda assumes: `statusCode` is `200`, `content-type` is
-//! `application/json`, `body` is the function response, `isBase64Encoded` is `false`." Recorded
-//! from AWS: text is sent unchanged, other JSON is sent without spaces, and a status may be text.
-//! Source: <https://docs.aws.amazon.com/lambda/latest/dg/urls-invocation.html>
+//! Maps a function's result to an HTTP response, for function URLs and for HTTP APIs with payload
+//! format 2.0. "If your function returns valid JSON and doesn't return a `statusCode`, Lambda
+//! assumes: `statusCode` is `200`, `content-type` is `application/json`, `body` is the function
+//! response, `isBase64Encoded` is `false`." Recorded from AWS: text is sent unchanged, other JSON
+//! is sent without spaces, and a status may be text. Source:
+//! <https://docs.aws.amazon.com/lambda/latest/dg/urls-invocation.html>
 
 use std::collections::BTreeMap;
 
@@ -19,8 +19,8 @@ use serde_json::{Map, Value};
 
 use super::prelude::Prelude;
 
-/// The headers of the connection or its framing, which a function cannot set. They are sent under
-/// another name, as AWS's gateways do.
+/// Connection and framing headers, which a function cannot set. They are sent under another name,
+/// as AWS's gateways do.
 const REMAPPED: [&str; 10] = [
     "connection",
     "content-length",
@@ -38,7 +38,7 @@ const REMAPPED: [&str; 10] = [
 /// than any client accepts.
 const HEADERS_MAX: usize = 1_000;
 
-/// An answer at a URL.
+/// The HTTP response of a function URL.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reply {
     /// The status and the headers.
@@ -56,7 +56,7 @@ pub struct Head {
     pub headers: HeaderMap,
 }
 
-/// The error for an answer that looks like an HTTP response but is invalid.
+/// The error for a function result that looks like an HTTP response but is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Malformed;
 
@@ -81,19 +81,19 @@ struct Meant {
 }
 
 impl Reply {
-    /// Returns the response for the complete answer of a function.
+    /// Builds the response from a function's complete result.
     ///
     /// # Errors
-    /// The answer looks like a response but is invalid.
+    /// The result looks like a response but is invalid.
     pub fn of(payload: Bytes) -> Result<Self, Malformed> {
         Self::typed(payload, "application/json")
     }
 
-    /// Does the same as [`Self::of`], with the content type `unnamed` for a response that names
+    /// Does the same as [`Self::of`], with the content type `unnamed` for a response that sets
     /// none.
     ///
     /// # Errors
-    /// The answer looks like a response but is invalid.
+    /// The result looks like a response but is invalid.
     pub fn typed(payload: Bytes, unnamed: &'static str) -> Result<Self, Malformed> {
         let Ok(text) = std::str::from_utf8(&payload) else {
             return Self::streamed(payload);
@@ -114,11 +114,11 @@ impl Reply {
         Self { head, body }
     }
 
-    /// Returns the response for an answer in API Gateway's payload format 1.0. Such an answer must
-    /// have a status, and `multiValueHeaders` add values to `headers`.
+    /// Builds the response from a result in API Gateway's payload format 1.0. The result must have
+    /// a status, and `multiValueHeaders` add values to `headers`.
     ///
     /// # Errors
-    /// The answer is no valid response.
+    /// The result is not a valid response.
     pub fn of_format_1(payload: &[u8], unnamed: &'static str) -> Result<Self, Malformed> {
         let mut answer: Map<String, Value> =
             hearth_bounded::json::from_slice(payload).map_err(|_| Malformed)?;
@@ -172,7 +172,7 @@ impl Reply {
     }
 
     /// Returns the response of a function that streams, but was invoked without streaming. Its
-    /// prelude is in front of the body.
+    /// prelude precedes the body.
     fn streamed(payload: Bytes) -> Result<Self, Malformed> {
         match Prelude::default().push(&payload) {
             Ok(Some((head, body))) => Ok(Self { head, body }),
@@ -192,7 +192,7 @@ impl Head {
         Self { status, headers }
     }
 
-    /// Does the same as [`Self::ok`], with the type `unnamed` if the function names none.
+    /// Does the same as [`Self::ok`], with the type `unnamed` if the function sets none.
     pub fn of_type(content_type: &str, unnamed: &str) -> Self {
         Self::ok(if content_type.is_empty() {
             unnamed
@@ -201,7 +201,7 @@ impl Head {
         })
     }
 
-    /// Returns the head that the function gave, with `content_type` if the function names none.
+    /// Returns the head that the function returned, with `content_type` if the function sets none.
     /// `has_lists`: a header may have several values.
     pub(super) fn said(
         said: Said<'_>,
@@ -249,7 +249,7 @@ fn is_meant(text: &str) -> Result<bool, Malformed> {
     Ok(meant.status.is_some())
 }
 
-/// Returns the status. A status below 200 is refused, because it is not a final response.
+/// Returns the status. A status below 200 is rejected, because it is not a final response.
 fn status_of(said: &Value) -> Result<StatusCode, Malformed> {
     let number = match said {
         Value::Number(number) => number.as_u64(),
@@ -286,8 +286,8 @@ fn string(json: &str) -> Result<String, Malformed> {
     serde_json::from_str(json).map_err(|_| Malformed)
 }
 
-/// Removes the spaces between the tokens of valid JSON. Everything else stays, also the numbers'
-/// form and the order.
+/// Removes whitespace between the tokens of valid JSON. Everything else is preserved, including
+/// number formatting and order.
 fn compact(json: &str) -> String {
     let (mut in_string, mut is_escaped) = (false, false);
     let is_kept = |c: &char| {

@@ -1,4 +1,4 @@
-//! Tests of functions' answers, both responses and other data.
+//! Tests of function results, both HTTP responses and other data.
 
 use proptest::prelude::*;
 
@@ -8,7 +8,7 @@ fn reply(payload: &str) -> Reply {
     Reply::of(Bytes::copy_from_slice(payload.as_bytes())).unwrap()
 }
 
-/// These pairs of a function's answer and the client's body were recorded from AWS.
+/// These pairs of a function's result and the client's body were recorded from AWS.
 #[test]
 fn a_payload_without_a_status_code_is_the_body() {
     for (payload, body) in [
@@ -30,7 +30,7 @@ fn a_payload_without_a_status_code_is_the_body() {
         ),
         (r#"{"statusCode": null}"#, r#"{"statusCode":null}"#),
         (r#"{"a": "\\\" , \\"}"#, r#"{"a":"\\\" , \\"}"#),
-        // These answers come from runtimes that send data other than JSON.
+        // These results come from runtimes that send data other than JSON.
         ("hello", "hello"),
         ("", ""),
     ] {

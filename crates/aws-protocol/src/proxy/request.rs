@@ -1,6 +1,6 @@
-//! The parts of a request as a function's event has them. URLs of functions and the APIs of API
-//! Gateway share these rules. All data from the client becomes text, and bytes that are not UTF-8
-//! are replaced.
+//! The parts of a request as they appear in a function's event. Function URLs and API Gateway APIs
+//! share these rules. All data from the client becomes text, and bytes that are not UTF-8 are
+//! replaced.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -14,7 +14,7 @@ use percent_encoding::percent_decode;
 use time::OffsetDateTime;
 use time::macros::format_description;
 
-/// The headers of the connection, which the function does not receive.
+/// Connection-level headers, which the function does not receive.
 pub const OF_THE_CONNECTION: [&str; 8] = [
     "connection",
     "expect",
@@ -41,8 +41,8 @@ pub struct Connection<'a> {
     pub source: IpAddr,
 }
 
-/// Returns all headers but those of the connection and `hidden` ones, with the headers that a proxy
-/// of AWS adds.
+/// Returns all headers except connection-level and `hidden` ones, with the headers that an AWS
+/// proxy adds.
 pub fn headers<'a>(
     sent: &'a HeaderMap,
     connection: Connection<'_>,
@@ -86,7 +86,7 @@ pub fn protocol(version: Version) -> &'static str {
     }
 }
 
-/// Returns a time in the form `05/Aug/2022:08:14:27 +0000`.
+/// Formats a time in the form `05/Aug/2022:08:14:27 +0000`.
 pub fn written(unix_ms: u64) -> String {
     let format =
         format_description!("[day]/[month repr:short]/[year]:[hour]:[minute]:[second] +0000");
@@ -100,8 +100,8 @@ fn text(bytes: &[u8]) -> Cow<'_, str> {
     String::from_utf8_lossy(bytes)
 }
 
-/// Returns a header's values as one text. "Duplicate headers are combined with commas." Cookies are
-/// joined by the separator of the `Cookie` header.
+/// Returns a header's values as one string. "Duplicate headers are combined with commas." Cookies
+/// are joined by the separator of the `Cookie` header.
 pub fn joined(headers: &HeaderMap, name: &HeaderName) -> String {
     let separator = if *name == COOKIE { "; " } else { "," };
     let values = headers.get_all(name).into_iter();
@@ -152,7 +152,7 @@ pub fn decoded_path(raw: &str) -> String {
     format!("/{}", percent_decoded(rest.as_bytes()))
 }
 
-/// Returns the text of a part of an address.
+/// Percent-decodes a URL component.
 pub fn percent_decoded(sent: &[u8]) -> String {
     percent_decode(sent).decode_utf8_lossy().into_owned()
 }

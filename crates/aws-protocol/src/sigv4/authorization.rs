@@ -25,7 +25,8 @@ const AMZ_DATE: HeaderName = HeaderName::from_static("x-amz-date");
 const SECURITY_TOKEN: HeaderName = HeaderName::from_static("x-amz-security-token");
 /// The longest validity of a presigned URL: seven days.
 const MAX_EXPIRY_SECONDS: i64 = 604_800;
-/// The most signed headers. No client sends so many, and each request costs a walk over the list.
+/// The maximum number of signed headers. No client sends this many, and each request iterates over
+/// the list.
 const MAX_SIGNED_HEADERS: usize = 256;
 
 /// The claimed identity of a request, with its signature. It has no Debug, because it contains a
@@ -123,7 +124,7 @@ type Time<'a> = (OffsetDateTime, Cow<'a, str>);
 
 fn parse_iso_basic(text: &str) -> Option<Time<'_>> {
     let time = PrimitiveDateTime::parse(text, ISO_BASIC).ok()?.assume_utc();
-    // The parser also takes a sign before the year.
+    // The parser also accepts a sign before the year.
     let is_as_signed = text.len() == ISO_BASIC_BYTES;
     let text = is_as_signed.then_some(Cow::Borrowed(text));
     Some((time, text.unwrap_or_else(|| iso_basic(time).into())))
@@ -204,7 +205,7 @@ fn header_time(parts: &Parts) -> Option<Time<'_>> {
         return parse_iso_basic(date);
     }
     let date = text(parts, &DATE)?;
-    // The time is converted to UTC. A time with an offset may be too late for that.
+    // The time is converted to UTC. A time with an offset may overflow in the conversion.
     let with_offset = || {
         let time = OffsetDateTime::parse(date, &Rfc2822).ok()?;
         let time = time.checked_to_offset(UtcOffset::UTC)?;
@@ -274,8 +275,8 @@ impl Fields<'_> {
         if names.len() > MAX_SIGNED_HEADERS {
             return Err(incomplete("Too many signed headers."));
         }
-        // Each signed header is copied into the signed text. So a large header that is named often
-        // would take much memory.
+        // Each signed header is copied into the signed text. So a large header listed many times
+        // would use a lot of memory.
         names.sort_unstable();
         if names.windows(2).any(|pair| pair[0] == pair[1]) {
             return Err(incomplete("A signed header is named more than once."));

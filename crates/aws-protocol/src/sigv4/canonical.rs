@@ -15,8 +15,8 @@ pub(super) const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'_')
     .remove(b'~');
 const ESCAPED_IN_PATH: &AsciiSet = &ESCAPED.remove(b'/');
-/// The initial size of a canonical request's text. It is enough for most requests, so that the text
-/// is not moved while it grows.
+/// The initial capacity of the canonical request string. It is enough for most requests, so that
+/// the string is not reallocated.
 const HEAD_BYTES: usize = 1_000;
 /// The service with paths that are signed as they are sent. "You do not normalize URI paths for
 /// requests to Amazon S3", because a key may have empty segments.
@@ -76,7 +76,7 @@ pub(super) fn string_to_sign(
 }
 
 /// Returns a digest in hexadecimal digits. `hex::encode` adds one character at a time, which was a
-/// fifth of the check of a signature.
+/// fifth of the signature verification time.
 pub(super) fn hex(digest: &[u8; 32]) -> String {
     let mut digits = vec![0; 2 * digest.len()];
     hex::encode_to_slice(digest, &mut digits).expect("each byte has two digits");
@@ -127,7 +127,7 @@ fn query(sent: &str, without_parameter: &str) -> String {
     pairs.join("&")
 }
 
-/// Returns the one spelling that is signed: the text is unescaped, and then escaped by the rule.
+/// Returns the canonical form that is signed: the text is unescaped, and then escaped by the rule.
 fn escape_again(text: &str, escaped: &'static AsciiSet) -> String {
     let bytes: Vec<u8> = percent_decode_str(text).collect();
     percent_encoding::percent_encode(&bytes, escaped).to_string()

@@ -1,5 +1,5 @@
-//! Bodies in chunks, each of which may have a signature. S3 clients send them when they do not know
-//! the digest of the body in advance. Source:
+//! Chunked bodies, in which each chunk may have a signature. S3 clients send them when they do not
+//! know the digest of the body in advance. Source:
 //! <https://docs.aws.amazon.com/AmazonS3/latest/API/sigv4-streaming.html>
 //!
 //! ```text
@@ -23,27 +23,27 @@ use crate::error::ApiError;
 
 /// The declared digest of a body whose chunks are signed. With trailers the text has a suffix.
 const SIGNED: &str = "STREAMING-AWS4-HMAC-SHA256-PAYLOAD";
-/// The declared digest of a body in chunks without signatures.
+/// The declared digest of a chunked body without signatures.
 const UNSIGNED: &str = "STREAMING-UNSIGNED-PAYLOAD-TRAILER";
 /// The longest line between two chunks, in bytes. A trailer is a checksum or a signature.
 const LINE_MAX_BYTES: usize = 4_096;
-/// The most bytes of one chunk. Clients send 64 KiB to 1 MiB.
+/// The maximum chunk size. Clients send 64 KiB to 1 MiB.
 const CHUNK_MAX_BYTES: u64 = 1 << 30;
 
-/// The reader of a body in chunks. It returns the content, and checks the signature of each chunk.
+/// Decodes a chunked body. It returns the content, and checks the signature of each chunk.
 pub struct Chunks {
     signer: Option<Signer>,
     state: State,
     line: Vec<u8>,
 }
 
-/// The facts that a chunk's signature is made of.
+/// The inputs to a chunk's signature.
 pub(super) struct Signer {
     pub(super) key: SigningKey,
     /// The time and the scope, as they are signed.
     pub(super) time: String,
     pub(super) scope: String,
-    /// The signature of the chunk before, or of the head.
+    /// The signature of the previous chunk, or of the head.
     pub(super) previous: String,
 }
 
@@ -71,7 +71,8 @@ impl fmt::Debug for Chunks {
     }
 }
 
-/// Whether a declared digest announces a body in chunks. The value says whether they are signed.
+/// Whether a declared digest indicates a chunked body. The value says whether the chunks are
+/// signed.
 pub(super) fn announced(declared: &str) -> Option<bool> {
     match declared.strip_prefix(SIGNED) {
         Some("" | "-TRAILER") => Some(true),
@@ -93,8 +94,8 @@ impl Chunks {
         matches!(self.state, State::End)
     }
 
-    /// Takes bytes from the front of `input` and returns the next piece of the content. `None`: the
-    /// input is used up.
+    /// Consumes bytes from the front of `input` and returns the next piece of the content. `None`:
+    /// the input is exhausted.
     ///
     /// # Errors
     /// The framing is broken, or a signature is wrong.
@@ -205,7 +206,7 @@ mod tests {
     use super::super::key::KeyScope;
     use super::*;
 
-    /// The example of AWS's documentation: 66,560 letters in two chunks.
+    /// The example from AWS's documentation: 66,560 letters in two chunks.
     fn published() -> Chunks {
         let secret = SecretKey::new("wJalrXUtnFEMI/K7MDENG/bPxRfiCYEXAMPLEKEY");
         let scope = KeyScope {

@@ -1,5 +1,5 @@
-//! Signing keys. They are derived from a secret, a date, a region and a service. A cache keeps
-//! them, because a derivation takes four HMACs and a client uses one key all day.
+//! Signing keys. They are derived from a secret, a date, a region and a service. They are cached,
+//! because a derivation takes four HMACs and a client uses one key all day.
 
 use std::collections::HashMap;
 use std::fmt;

@@ -1,4 +1,4 @@
-//! AWS Signature Version 4: checks the signature of a request, and signs requests. The head can be
+//! AWS Signature Version 4: verifies request signatures, and signs requests. The head can be
 //! checked before the body is read. Time and secrets are arguments.
 //!
 //! The caller knows the owner of a key and the owner's permissions. It also computes the digest of
@@ -62,8 +62,8 @@ impl fmt::Debug for SecretKey {
 #[derive(Clone, PartialEq, Eq)]
 pub struct Identity {
     pub access_key_id: String,
-    /// The token of temporary credentials, as it was sent. The lookup of the secret has already got
-    /// it.
+    /// The token of temporary credentials, as it was sent. It was already passed to the secret
+    /// lookup.
     pub session_token: Option<String>,
     /// The region of the credential scope.
     pub region: String,

@@ -1,4 +1,4 @@
-//! The signing of requests to other services, of tests, of operator commands and of presigned URLs.
+//! Signs requests to other services, test requests, operator commands and presigned URLs.
 
 use std::fmt;
 
@@ -36,8 +36,7 @@ impl fmt::Debug for Signer<'_> {
     }
 }
 
-/// The reason why a request could not be signed: a text is not valid in the place where it has to
-/// be.
+/// The reason why a request could not be signed: a value is invalid where it has to be placed.
 #[derive(Debug, thiserror::Error)]
 pub enum SignError {
     #[error("make a header of the signature")]

@@ -1,4 +1,4 @@
-//! Tests of signatures: AWS's published examples, botocore's signer, and changed requests.
+//! Tests of signatures: AWS's published examples, botocore's signer, and tampered requests.
 
 use http::request::{Builder, Parts};
 use http::{HeaderValue, Request, StatusCode};
@@ -64,7 +64,7 @@ fn signed(declared: Option<&str>) -> Parts {
 
 /// The cases are AWS's published suite: method, path, extra headers in order, body, names,
 /// signature. One request of the suite has a raw non-ASCII path. It is left out, because our HTTP
-/// server would refuse it.
+/// server would reject it.
 #[test]
 #[expect(clippy::too_many_lines, reason = "a table of cases")]
 fn published_suite_verifies() {
@@ -377,7 +377,7 @@ fn refusals_carry_the_codes_and_texts_of_aws() {
     assert!(message.contains("not supported"), "{message}");
 }
 
-/// A link to one path must not open another path that resolves to it.
+/// A link to one path must not give access to another path that resolves to it.
 #[test]
 fn paths_with_dot_segments_are_refused_but_for_s3() {
     let secret = SecretKey::new(SECRET);
@@ -400,7 +400,7 @@ fn paths_with_dot_segments_are_refused_but_for_s3() {
     }
 }
 
-/// The region is part of the names in the cache of signing keys. The cache also gets names from
+/// The region is part of the lookup key in the signing key cache. The cache also gets entries from
 /// requests with a wrong signature.
 #[test]
 fn where_any_region_is_accepted_it_is_no_longer_than_a_name() {
@@ -473,7 +473,7 @@ fn secrets_and_tokens_do_not_show_in_debug() {
 }
 
 proptest! {
-    /// Any text in the header or the query is refused without a panic.
+    /// Any text in the header or the query is rejected without a panic.
     #[test]
     fn garbage_is_refused(authorization in "\\PC{0,80}", query in "[ -~]{0,80}", date in "[0-9TZ]{0,20}") {
         let query: String = query.chars().filter(|c| !"\"<>\\^`{|}#%".contains(*c) && *c != ' ').collect();

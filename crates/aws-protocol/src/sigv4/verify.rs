@@ -1,5 +1,5 @@
-//! The verification of a signature in two steps: `begin` checks the head, and `finish` checks the
-//! digest of the body.
+//! Verifies a signature in two steps: `begin` checks the head, and `finish` checks the digest of
+//! the body.
 
 use std::fmt;
 
@@ -15,12 +15,12 @@ use super::{BodyDigest, CONTENT_SHA256, Identity, SecretKey, UNSIGNED_PAYLOAD};
 use crate::codes;
 use crate::error::ApiError;
 
-/// The largest difference of a client's clock, forward or back.
+/// The maximum client clock skew, in either direction.
 const MAX_SKEW: Duration = Duration::minutes(15);
 /// Half the number of signing keys in the cache. There is one per access key and day, and each
 /// takes some 400 bytes.
 const KEY_CACHE_CAPACITY: usize = 4_096;
-/// The longest name of a region where any region is accepted. The name is stored with the key
+/// The maximum length of a region name when any region is accepted. The name is stored with the key
 /// before the signature is compared.
 const REGION_MAX_BYTES: usize = 64;
 const SIGNATURE_PARAMETER: &str = "X-Amz-Signature";
@@ -45,7 +45,7 @@ pub struct Verifier {
     keys: KeyCache,
 }
 
-/// A request with a valid head. Its body is not known yet.
+/// A request whose head is valid and whose body has not been verified yet.
 #[must_use = "nothing is verified until finish() has seen the body's digest"]
 pub struct Pending {
     identity: Identity,
@@ -53,7 +53,7 @@ pub struct Pending {
 }
 
 impl fmt::Debug for Pending {
-    /// Leaves out the signed headers, because they contain session tokens.
+    /// Omits the signed headers, because they contain session tokens.
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter
             .debug_struct("Pending")
@@ -63,7 +63,7 @@ impl fmt::Debug for Pending {
     }
 }
 
-/// The body of a request that is passed on while it arrives.
+/// The body of a request that is forwarded as it arrives.
 #[derive(Debug)]
 pub enum StreamedBody {
     /// The body is sent as it is. The text declares its digest, or says that it is not signed.
@@ -73,7 +73,7 @@ pub enum StreamedBody {
 }
 
 impl StreamedBody {
-    /// Returns the body of a request without a check of any signature.
+    /// Returns the body of a request without verifying any signature.
     pub fn unchecked(parts: &Parts) -> Self {
         let declared = parts.headers.get(CONTENT_SHA256);
         let declared = declared.and_then(|value| value.to_str().ok());
@@ -85,11 +85,11 @@ impl StreamedBody {
     }
 }
 
-/// The check that is left for the body.
+/// The verification that remains for the body.
 enum Body {
     /// The signature is valid and covers this digest.
     Declared(BodyDigest),
-    /// The signature is valid and leaves the body out.
+    /// The signature is valid and does not cover the body.
     Unsigned,
     /// The signature is valid, and each chunk of the body may have its own.
     Chunked(Box<Chunks>),
@@ -217,8 +217,8 @@ impl Pending {
         !matches!(self.body, Body::Unsigned)
     }
 
-    /// Returns the identity and the way to pass the body on while it arrives. Only requests to S3 can
-    /// be passed on so: their heads always declare the digest.
+    /// Returns the identity and how to forward the body as it arrives. Only S3 requests can be
+    /// forwarded this way: their heads always declare the digest.
     ///
     /// # Errors
     /// The head declares no digest.
@@ -270,7 +270,7 @@ pub fn verify(
     verifier.begin(parts, lookup, now)?.finish(body_digest)
 }
 
-/// Returns the reader of a body in chunks.
+/// Creates the decoder for a chunked body.
 fn chunks(presented: Presented, key: SigningKey, is_signed: bool) -> Chunks {
     let signer = is_signed.then(|| chunked::Signer {
         key,

@@ -1,4 +1,4 @@
-//! A test that breaks every constraint of every input once, and compares the text with AWS's.
+//! A test that violates every constraint of every input once, and compares the message with AWS's.
 
 use serde_json::{Value, json};
 
@@ -8,7 +8,7 @@ use crate::pattern::Pattern;
 use crate::shape::{Kind, Shape};
 use crate::{enumeration, validate};
 
-/// A value that breaks one constraint, and AWS's text for the constraint.
+/// A value that violates one constraint, and AWS's message for the constraint.
 type Breach = (Value, String);
 
 fn breaches(shape: &'static Shape, good: &Value) -> Vec<Breach> {
@@ -142,7 +142,7 @@ fn samples_are_valid_and_violations_have_the_texts_of_aws() {
     }
 }
 
-/// Breaks every constraint of an input once. Returns the number of constraints.
+/// Violates every constraint of an input once. Returns the number of constraints.
 fn check_input(input: &'static Shape) -> usize {
     let good = sample(input);
     assert_eq!(

@@ -49,7 +49,7 @@ fn operations_and_shapes_are_found_by_name() {
     }
 }
 
-/// Checks of permissions find the resource of a request by its members.
+/// Authorization finds the resource of a request by its members.
 #[test]
 fn members_that_an_operation_lacks_are_dropped() {
     let sqs = model("sqs");
@@ -68,7 +68,7 @@ fn members_that_an_operation_lacks_are_dropped() {
     }
 }
 
-/// If the regex crate refused a pattern, the first request that uses it would fail.
+/// If the regex crate rejected a pattern, the first request that uses it would fail.
 #[test]
 fn every_pattern_compiles() {
     let mut count = 0;

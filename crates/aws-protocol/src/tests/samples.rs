@@ -1,4 +1,4 @@
-//! Valid values that are made from the constraint tables, and the place of each shape in them.
+//! Valid values generated from the constraint tables, and the location of each shape in them.
 
 use proptest::strategy::{Strategy as _, ValueTree as _};
 use proptest::test_runner::TestRunner;
@@ -7,7 +7,7 @@ use serde_json::{Map, Value, json};
 use crate::pattern::translated;
 use crate::shape::{Kind, Shape};
 
-/// Values for patterns that the string generator cannot use. They have anchors inside, or stand for
+/// Values for patterns that the string generator cannot use. They have anchors inside, or match
 /// almost all of Unicode.
 const BY_HAND: [(&str, &str); 9] = [
     ("AccountId", "123456789012"),
@@ -115,19 +115,19 @@ fn without_anchors(regex: &str) -> String {
     regex.chars().filter(is_kept).collect()
 }
 
-/// A place in a sample: its JSON pointer, its path in messages, and its shape.
+/// A location in a sample: its JSON pointer, its path in messages, and its shape.
 #[derive(Debug, Clone)]
 pub(super) struct Place {
     pub(super) pointer: String,
     pub(super) path: String,
     pub(super) shape: &'static Shape,
     pub(super) required: bool,
-    /// The list, if the place is a simple element of one. Messages give its constraints for the
-    /// list.
+    /// The list, if the location is a simple element of one. Messages report its constraints for
+    /// the list.
     pub(super) element_of: Option<&'static Shape>,
 }
 
-/// Returns all places in the sample of a shape, except those in maps.
+/// Returns all locations in the sample of a shape, except those in maps.
 pub(super) fn places(shape: &'static Shape) -> Vec<Place> {
     let mut found = Vec::new();
     collect(shape, "", "", &mut found);

@@ -7,9 +7,9 @@ use super::Groups;
 use crate::regex::Error;
 use crate::{Allowance, LimitExceeded};
 
-/// The most nodes that are compiled. A counted repetition compiles its body for each count.
+/// The maximum number of compiled nodes. A counted repetition compiles its body once per count.
 const NODES_MAX: usize = 10_000;
-/// The most entries of the backtracking stack, of 24 bytes each.
+/// The maximum number of backtracking stack entries, 24 bytes each.
 const STACK_MAX: usize = 250_000;
 /// The value of a register that was not set.
 const UNSET: usize = usize::MAX;
@@ -33,8 +33,8 @@ enum Instruction {
         group: usize,
         ignores_case: bool,
     },
-    /// Runs the following instructions up to their `Match`, and never backtracks into them. It is an
-    /// atomic group if it is no look-around.
+    /// Runs the following instructions up to their `Match`, and never backtracks into them. It is
+    /// an atomic group if it is not a look-around.
     Nested {
         look: Option<LookAround>,
         next: usize,

@@ -14,7 +14,7 @@ use self::backtracking::Program;
 use crate::regex::{self, Error, Regex};
 use crate::{Allowance, LimitExceeded};
 
-/// The most steps of the backtracking matcher for one text. A step takes about 10 ns.
+/// The maximum number of steps of the backtracking matcher for one text. A step takes about 10 ns.
 const STEPS_MAX: usize = 4_000_000;
 
 /// Java's POSIX classes, which are ASCII. Some of the names are Unicode properties in Rust.
@@ -23,7 +23,7 @@ const POSIX_CLASSES: [&str; 12] = [
     "Space", "Upper",
 ];
 
-/// The bytes of a match, then those of each capture group that took part in it.
+/// The byte range of a match, followed by that of each capture group that took part in it.
 pub type Groups = Vec<Option<Range<usize>>>;
 
 /// A compiled pattern.
@@ -63,7 +63,7 @@ impl JavaRegex {
     /// Compiles a pattern that must match a whole text, as in Java's `matches`.
     ///
     /// # Errors
-    /// The same as of [`Self::new`].
+    /// The same as for [`Self::new`].
     pub fn whole(pattern: &str) -> Result<Self, Error> {
         regex::check_size(pattern)?;
         let pattern = translate(pattern);
@@ -127,7 +127,7 @@ pub struct Search<'a> {
 }
 
 impl Search<'_> {
-    /// Returns the bytes and the groups of the next match.
+    /// Returns the byte range and the groups of the next match.
     ///
     /// # Errors
     /// The search needs too many steps.
@@ -157,7 +157,7 @@ impl Search<'_> {
         Ok(found)
     }
 
-    /// Returns the bytes after the last match.
+    /// Returns the number of bytes after the last match.
     #[must_use]
     pub fn remaining(&self) -> usize {
         self.text.len().saturating_sub(self.start)
@@ -191,7 +191,7 @@ fn translate(pattern: &str) -> String {
                 out.extend(["[", negation, "[:", &name.to_ascii_lowercase(), ":]]"]);
                 rest = after;
             }
-            // After a class, a hyphen is no range.
+            // After a class, a hyphen does not start a range.
             (Some(class @ ('d' | 'D' | 's' | 'S' | 'w' | 'W')), _) if rest.starts_with('-') => {
                 out.extend(['\\', class, '\\', '-']);
                 rest = &rest[1..];

@@ -19,10 +19,10 @@ pub(crate) enum AuthMode {
     Any,
 }
 
-/// Whether nodes speak TLS with each other.
+/// Whether nodes use TLS with each other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum UpTls {
-    /// TLS with certificates of a CA in the data directory, made at the first start.
+    /// TLS with certificates of a CA in the data directory, created at the first start.
     On,
     /// Plain text (development only).
     Off,
@@ -31,11 +31,11 @@ pub(crate) enum UpTls {
 /// Whether functions have a network.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum UpNetwork {
-    /// Functions reach the network outside if this machine allows it (nftables).
+    /// Functions reach the external network if this machine allows it (nftables).
     Auto,
-    /// As auto, but the cluster does not start without it.
+    /// Like auto, but the cluster does not start without external network access.
     Egress,
-    /// Functions have a loopback interface alone.
+    /// Functions have only a loopback interface.
     Isolated,
 }
 
@@ -51,10 +51,10 @@ To delete the cluster, stop it and delete that directory.";
 #[derive(Clone, Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct UpArgs {
-    /// Directory of everything that the cluster stores.
+    /// Directory for all data that the cluster stores.
     #[arg(long, value_name = "DIR", default_value = "/var/lib/hearth/cluster")]
     pub(crate) data_dir: PathBuf,
-    /// Address for AWS clients, that of the first gateway. Port 0 picks a free port.
+    /// Address of the first gateway, for AWS clients. Port 0 picks a free port.
     #[arg(long, value_name = "IP:PORT", default_value = "127.0.0.1:9100")]
     pub(crate) listen: SocketAddr,
     /// Directory of the runtimes that `hearth runtime install` has installed.
@@ -66,7 +66,7 @@ pub(crate) struct UpArgs {
     /// Number of workers, which run functions. [default: 1, or as before]
     #[arg(long, value_name = "N")]
     pub(crate) workers: Option<u16>,
-    /// Number of gateways, which answer clients. [default: 1, or as before]
+    /// Number of gateways, which serve clients. [default: 1, or as before]
     #[arg(long, value_name = "N")]
     pub(crate) gateways: Option<u16>,
     /// Region of the cluster. [default: us-east-1, or as before]
@@ -84,21 +84,21 @@ pub(crate) struct UpArgs {
     /// the container's]
     #[arg(long, value_name = "MIB", help_heading = "Functions")]
     pub(crate) memory_mib: Option<u64>,
-    /// Whether functions reach the network outside.
+    /// Whether functions can reach the external network.
     #[arg(long, value_enum, default_value = "auto", help_heading = "Functions")]
     pub(crate) network: UpNetwork,
-    /// Address of a server for an AWS service: sqs, sns, s3, events, dynamodb or kinesis. May be
+    /// Endpoint of a server for an AWS service: sqs, sns, s3, events, dynamodb or kinesis. May be
     /// repeated. Keys for it go into --options (table gateway.endpoints.sqs, for example).
     #[arg(long, value_name = "SERVICE=URL", value_parser = endpoint_for, help_heading = "Functions")]
     pub(crate) endpoint_for: Vec<(String, String)>,
-    /// Start no servers of S3, DynamoDB and Kinesis on this machine. Without this option, each runs
-    /// unless another server is given for its service.
+    /// Do not start S3, DynamoDB and Kinesis servers on this machine. Without this option, each
+    /// runs unless another server is given for its service.
     #[arg(long, help_heading = "Functions")]
     pub(crate) no_storage: bool,
     /// The servers that `hearth up` has started for its gateways.
     #[arg(skip)]
     pub(crate) endpoints: Box<ServicesOptions>,
-    /// Label of a worker, by which capacity providers select workers. Ids begin at 101. May be
+    /// Label of a worker, by which capacity providers select workers. Ids start at 101. May be
     /// repeated.
     #[arg(long, value_name = "ID:NAME=VALUE", value_parser = worker_label, help_heading = "Functions")]
     pub(crate) worker_label: Vec<WorkerLabel>,
@@ -111,7 +111,7 @@ pub(crate) struct UpArgs {
         help_heading = "Functions"
     )]
     pub(crate) event_retry_base_delay: HumanDuration,
-    /// Run without cgroups, and so without limits of memory, processes and CPU (development only).
+    /// Run without cgroups, and so without limits on memory, processes and CPU (development only).
     #[arg(long, help_heading = "Functions")]
     pub(crate) allow_no_cgroups: bool,
 
@@ -121,7 +121,7 @@ pub(crate) struct UpArgs {
     /// TLS between nodes.
     #[arg(long, value_enum, default_value = "on", help_heading = "Security")]
     pub(crate) tls: UpTls,
-    /// Life of the nodes' certificates. They are renewed after two thirds of it.
+    /// Lifetime of the nodes' certificates. They are renewed after two thirds of it.
     #[arg(
         long,
         value_name = "TIME",

@@ -18,7 +18,7 @@ pub(super) const QUEUES: &str = "sqs/queue";
 pub(super) struct Entry {
     pub(super) request_id: String,
     account: AccountId,
-    /// The service that owes the message, such as `lambda`, `sns`, `eventbridge` or `sqs`.
+    /// The service that delivers the message, such as `lambda`, `sns`, `eventbridge` or `sqs`.
     service: String,
     /// The caller, or the resource that sent the message, such as a rule or a topic.
     from: String,
@@ -27,7 +27,7 @@ pub(super) struct Entry {
     trace_id: String,
     accepted: UnixMs,
     progress: Progress,
-    /// The latest attempts that did not end the message.
+    /// The latest attempts that did not complete the message.
     tried: Vec<Tried>,
     pub(super) phase: Phase,
     details: Body,
@@ -38,7 +38,7 @@ pub(super) struct Entry {
 #[serde(default)]
 struct QueueDetails {
     sender: String,
-    /// The queue that gave the message up.
+    /// The queue that dead-lettered the message.
     source: Option<String>,
     trace: Option<String>,
 }
@@ -101,7 +101,7 @@ impl Entry {
         named.into_iter().any(|own| own == id) || letter.is_some_and(|(own, _)| own == id)
     }
 
-    /// Returns the line of a table.
+    /// Formats the message as a table row.
     pub(super) fn line(&self) -> String {
         format!(
             "{:<36}  {:<24}  {:<11}  {:<30}  {:>8}  {}",
@@ -114,7 +114,7 @@ impl Entry {
         )
     }
 
-    /// Returns all that operators may want to know, a fact a line.
+    /// Formats all details that operators may need, one per line.
     pub(super) fn text(&self) -> anyhow::Result<String> {
         let details = serde_json::to_string(&self.details)?;
         let facts: [(&str, &str); 9] = [
@@ -146,7 +146,7 @@ impl Entry {
     }
 }
 
-/// The heads of the columns of [`Entry::line`].
+/// The headers of the columns of [`Entry::line`].
 pub(super) fn heads() -> String {
     format!(
         "{:<36}  {:<24}  {:<11}  {:<30}  {:>8}  STATE",

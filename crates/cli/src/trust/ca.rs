@@ -1,5 +1,5 @@
 //! `hearth ca`: a cluster's CA in a directory (`ca.pem`, `ca.key`), the certificates that it
-//! issues, and its replacement.
+//! issues, and its rotation.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -19,7 +19,7 @@ pub(crate) struct CaDir {
     pub(crate) bundle: PathBuf,
     /// The private key that signs.
     pub(crate) key: PathBuf,
-    /// The private key that will sign next, while the CA is made or replaced.
+    /// The private key that will sign next, while the CA is created or rotated.
     next: PathBuf,
 }
 
@@ -38,7 +38,7 @@ impl CaDir {
         Ok((authority, bundle))
     }
 
-    /// Returns the CA, and makes a new one if there is none.
+    /// Returns the CA, and creates a new one if there is none.
     pub(crate) fn ensure(&self, cluster: &str, now_ms: u64) -> anyhow::Result<(Authority, Bundle)> {
         if !self.bundle.exists() && !self.key.exists() {
             self.make_dir()?;
@@ -48,7 +48,7 @@ impl CaDir {
             authority.key_pem().save(&self.next)?;
             Bundle::of(&[authority.certificate()]).save(&self.bundle)?;
         }
-        // While a CA is replaced, the bundle has two CAs.
+        // While a CA is rotated, the bundle has two CAs.
         if !self.key.exists()
             && self.next.exists()
             && Bundle::load(&self.bundle)?.certificates().len() == 1
@@ -75,7 +75,7 @@ impl CaDir {
             .with_context(|| format!("making {}", dir.display()))
     }
 
-    /// Makes a second CA, which is trusted together with the first.
+    /// Creates a second CA, which is trusted together with the first.
     fn begin(&self, cluster: &str, now_ms: u64) -> anyhow::Result<()> {
         let (_, bundle) = self.load()?;
         // An interrupted `begin` leaves a key that no node trusts and that has signed nothing. The

@@ -1,5 +1,5 @@
-//! Joining with a token. The node makes a key, and a controller signs a certificate for it. The
-//! node knows the controller by the hash of its CA.
+//! Joining with a token. The node generates a key, and a controller signs a certificate for it. The
+//! node identifies the controller by the hash of its CA.
 
 use std::fmt;
 use std::path::Path;
@@ -17,7 +17,7 @@ use tracing::{info, warn};
 
 use super::{Me, check_clocks};
 
-/// The longest wait for a controller's answer. The controller commits the use of the token first.
+/// The longest wait for a controller's response. The controller commits the use of the token first.
 const JOIN_DEADLINE: Duration = Duration::from_secs(10);
 /// The longest wait for a controller before the node's start fails.
 const JOIN_LIMIT_MS: u64 = 60_000;
@@ -102,8 +102,8 @@ pub(super) async fn run(options: &TlsOptions, me: &Me<'_>, seams: &Seams) -> any
 }
 
 /// Asks one controller after the other until one signs. All requests are the same, so that a lost
-/// answer does not use up the token. If one controller refuses, the others are still asked, because
-/// the token may have expired only by the first one's clock.
+/// response does not use up the token. If one controller rejects the request, the others are still
+/// asked, because the token may have expired only by the first one's clock.
 async fn ask_all(
     token: &Token,
     ask: &pb::JoinRequest,
@@ -146,8 +146,8 @@ async fn ask_all(
     }
 }
 
-/// Returns the way for a refused node to join. It names the node's id, because the cluster may know
-/// the id from an earlier life of the node.
+/// Returns advice on how a rejected node can join. It names the node's id, because the cluster may
+/// know the id from an earlier incarnation of the node.
 fn advice(role: NodeRole, id: u64) -> String {
     let role = role.as_str();
     format!("Make a new token for it with `hearth token create --role {role} --id {id}`")

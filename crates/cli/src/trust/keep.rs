@@ -1,4 +1,4 @@
-//! The keeper of a node's certificate. While the node runs, it renews the certificate in time and
+//! Certificate renewal for a node. While the node runs, it renews the certificate in time and
 //! follows changes of the cluster's trusted CAs. The role itself notices that the files were
 //! replaced.
 
@@ -18,19 +18,19 @@ use tracing::{debug, info, warn};
 
 use super::{Me, check_clocks};
 
-/// The longest wait for a controller's answer.
+/// The longest wait for a controller's response.
 const ASK_DEADLINE: Duration = Duration::from_secs(5);
 /// The time between two log lines if a due renewal fails repeatedly for the same reason.
 const WARN_EVERY_MS: u64 = 60_000;
-/// The number of checks for which a CA must be trusted here before the node shows a certificate of
-/// it. At one check the other nodes hear of the CA, and at their next they trust it. One more check
-/// is a reserve.
+/// The number of checks for which a CA must be trusted here before the node presents a certificate
+/// signed by it. At one check the other nodes learn of the CA, and at their next they trust it. One
+/// more check is a safety margin.
 const LOOKS_OF_OTHERS: u32 = 3;
-/// The most controllers that are asked. A cluster has at most five and some learners, and the
-/// options may name others.
+/// The maximum number of controllers that are queried. A cluster has at most five and some
+/// learners, and the options may name others.
 const CONTROLLERS_MAX: usize = 32;
 
-/// The data of the task that renews one node's certificate.
+/// The state of the task that renews one node's certificate.
 #[derive(Debug)]
 pub(crate) struct Keeper {
     tls: Tls,
@@ -41,7 +41,7 @@ pub(crate) struct Keeper {
     check_every: Duration,
     /// The controllers in the options. They are always kept.
     named: Vec<String>,
-    /// The controllers in the options, and those in the last answer of a controller.
+    /// The controllers in the options, and those in the last response of a controller.
     controllers: Vec<(String, ClusterChannel)>,
     seams: Seams,
     warned: Option<Warning>,
@@ -87,8 +87,8 @@ impl Keeper {
         Ok(keeper)
     }
 
-    /// Adds the controllers at `reported` to those that are asked. They replace the ones from an
-    /// earlier answer.
+    /// Adds the controllers at `reported` to those that are queried. They replace the ones from an
+    /// earlier response.
     fn learn(&mut self, reported: &[String]) -> anyhow::Result<()> {
         let mut wanted = self.named.clone();
         wanted.extend(reported.iter().filter(|a| !self.named.contains(a)).cloned());
@@ -154,7 +154,7 @@ impl Keeper {
     async fn look(&mut self) -> anyhow::Result<()> {
         let mut controllers = Vec::new();
         let outcome = self.ask(&mut controllers).await;
-        // An empty list means that no controller has answered, or only one of an earlier release.
+        // An empty list means that no controller has responded, or only one of an earlier release.
         if controllers.is_empty() {
             return outcome;
         }
@@ -162,8 +162,8 @@ impl Keeper {
         outcome.and(learned)
     }
 
-    /// Asks controllers until one that signs has answered, because the others do not know of a new
-    /// CA that signs. Each answer has the list of controllers.
+    /// Queries controllers until one that signs has responded, because the others do not know of a
+    /// new CA that signs. Each response has the list of controllers.
     async fn ask(&self, controllers: &mut Vec<String>) -> anyhow::Result<()> {
         if self.controllers.is_empty() {
             bail!("the options name no controller to ask");
@@ -183,7 +183,7 @@ impl Keeper {
         }
     }
 
-    /// Acts on one controller's answer. If that controller signs nothing, its trusted CAs are
+    /// Acts on one controller's response. If that controller signs nothing, its trusted CAs are
     /// returned instead.
     async fn look_at(
         &self,
@@ -209,13 +209,13 @@ impl Keeper {
         Ok(None)
     }
 
-    /// Takes over the cluster's trusted CAs.
+    /// Adopts the cluster's trusted CAs.
     fn follow(&self, trusted: &Bundle) -> anyhow::Result<()> {
         let (Some((_, issuer)), Some(own)) = (self.tls.certificate(), self.tls.bundle()) else {
             return Ok(());
         };
         if self.writes_bundle && *trusted != own {
-            // Without the old CA, the nodes that have not renewed are refused. The CA of this
+            // Without the old CA, the nodes that have not renewed are rejected. The CA of this
             // node's own certificate must stay until the node has renewed.
             if !trusted.fingerprints().contains(&issuer) {
                 bail!(
@@ -242,7 +242,7 @@ impl Keeper {
     }
 
     /// Replaces the certificate by the one that a controller signed for `key`. A certificate that
-    /// other nodes refuse must not replace a good one.
+    /// other nodes reject must not replace a good one.
     fn take(&self, signed: &pb::SignedReply, key: KeyPem) -> anyhow::Result<()> {
         let bundle = Bundle::parse(Path::new("the cluster's bundle of CAs"), &signed.bundle)?;
         let credentials = Credentials::parse(bundle, &signed.chain, key)?;
@@ -257,7 +257,7 @@ impl Keeper {
     }
 }
 
-/// The action after a controller's answer.
+/// The action after a controller's response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Next {
     /// Renew the certificate at this controller.
@@ -265,7 +265,7 @@ enum Next {
     /// Keep the certificate, which is good. The trusted CAs may have changed.
     Follow,
     /// Ask another controller. This one signs nothing, so it does not know whether the certificate
-    /// is of the CA in use.
+    /// is from the CA in use.
     AskAnother,
 }
 
@@ -330,7 +330,7 @@ mod tests {
         keeper.look().await.unwrap();
     }
 
-    /// A controller with a clock that is an hour ahead signs certificates that other nodes refuse
+    /// A controller with a clock that is an hour ahead signs certificates that other nodes reject
     /// for most of that hour.
     #[test]
     fn a_certificate_that_is_not_valid_yet_replaces_none_that_is() {

@@ -21,7 +21,7 @@ use tracing::warn;
 pub(crate) use self::keep::Keeper;
 pub(crate) use self::token::run as token;
 
-/// The data of a node before its start.
+/// What is known about a node before it starts.
 #[derive(Debug)]
 pub(crate) struct Me<'a> {
     pub(crate) cluster: &'a str,
@@ -44,7 +44,7 @@ impl Me<'_> {
 }
 
 /// Prepares the node's certificate. The node joins the cluster if it has to. Plaintext beyond
-/// loopback is refused or logged. Returns the keeper that renews the certificate. Returns `None`
+/// loopback is rejected or logged. Returns the task that renews the certificate. Returns `None`
 /// without TLS, or if the operator replaces the certificate.
 pub(crate) async fn prepare(
     options: &TlsOptions,
@@ -65,7 +65,7 @@ pub(crate) async fn prepare(
     Keeper::new(options, &me, seams).map(Some)
 }
 
-/// Refuses a newly signed certificate that is not valid by this node's clock. Other nodes use their
+/// Rejects a newly signed certificate that is not valid by this node's clock. Other nodes use their
 /// own clocks, so this node cannot know which clock is wrong.
 fn check_clocks(signed: Validity, now_ms: u64) -> anyhow::Result<()> {
     if signed.is_good(now_ms) {
@@ -93,7 +93,7 @@ fn check_plaintext(options: &TlsOptions, me: &Me<'_>) -> anyhow::Result<()> {
     )
 }
 
-/// Whether an address belongs to this machine alone. An address that cannot be resolved does not.
+/// Whether an address is local to this machine. An address that cannot be resolved is not.
 fn is_loopback(addr: &str) -> bool {
     if addr.is_empty() {
         return true;

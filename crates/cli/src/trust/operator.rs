@@ -1,6 +1,6 @@
 //! The connection from an operator's commands to the nodes of a cluster. A command uses a
-//! certificate of the role `operator`. The certificate is in a directory, or it is made at once if
-//! the cluster's CA is on this machine. Without TLS the command uses plaintext.
+//! certificate of the role `operator`. The certificate is in a directory, or it is issued on the
+//! fly if the cluster's CA is on this machine. Without TLS the command uses plaintext.
 
 use std::path::Path;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use hearth_node::tls::{Credentials, NodeName, NodeRole, Tls, TlsFiles};
 use super::ca::CaDir;
 use crate::up::read_cluster;
 
-/// The life of a certificate for one command.
+/// The lifetime of a certificate for one command.
 const LIFE: Duration = Duration::from_secs(600);
 
 /// Returns the network for calls to controllers. `tls_dir` has `ca.pem` and `node.pem` of an

@@ -14,7 +14,7 @@ use tonic::{Request, Response, Status};
 pub(super) const NOW: u64 = 1_700_000_000_000;
 pub(super) const DAY: Duration = Duration::from_secs(86_400);
 
-/// A service that returns a fixed answer about the cluster, and does nothing else.
+/// A service that returns a fixed response about the cluster, and does nothing else.
 struct Saying {
     reply: pb::BundleReply,
     /// The reason why nodes may not join. Empty: all nodes may join.
@@ -56,7 +56,7 @@ impl Trust for Saying {
 }
 
 /// Starts a controller that knows the controllers at `others`. Nodes may join unless there is a
-/// `refusal`. Returns its address, the token that ends it, and its task.
+/// `refusal`. Returns its address, the token that stops it, and its task.
 pub(super) async fn controller(
     ca: &Authority,
     seams: &Seams,

@@ -12,7 +12,7 @@ use super::operator;
 use crate::cli::TokenCommand;
 use crate::members;
 
-/// The longest wait for a controller's answer. The controller commits the token first.
+/// The longest wait for a controller's response. The controller commits the token first.
 const DEADLINE: Duration = Duration::from_secs(10);
 
 pub(crate) async fn run(command: TokenCommand) -> anyhow::Result<()> {

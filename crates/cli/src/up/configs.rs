@@ -23,7 +23,7 @@ use hearth_worker::{NetworkMode, NetworkOptions, usable_memory_mib};
 /// The share of the machine's memory for all workers together, in percent.
 const MEMORY_SHARE_PERCENT: u64 = 80;
 
-/// The time that running invocations and requests have at the end of the cluster. The options of
+/// The time that running invocations and requests get when the cluster shuts down. The options of
 /// the nodes can change it.
 const FINISH: HumanDuration = HumanDuration::from_secs(8);
 
@@ -180,8 +180,8 @@ pub(crate) fn gateway(
             AuthMode::Sigv4 => hearth_gateway::Auth::Sigv4,
             AuthMode::Any => hearth_gateway::Auth::Any,
         },
-        // The time is short, because clients on the same machine notice the end of a gateway at
-        // once.
+        // The time is short, because clients on the same machine notice immediately that a gateway
+        // has stopped.
         drain_grace: HumanDuration::from_secs(1),
         // Servers of a developer are on the same machine.
         apis_reach_private: true,
@@ -212,8 +212,8 @@ pub(crate) fn gateway(
     overlaid(args, node.role, options)
 }
 
-/// Returns the options, with the role's table in the operator's file of options on top. Unknown
-/// names are refused.
+/// Returns the options, with the role's table in the operator's options file applied on top.
+/// Unknown names are rejected.
 fn overlaid<T: Serialize + DeserializeOwned>(
     args: &UpArgs,
     role: Role,
@@ -273,11 +273,11 @@ pub(crate) fn toml(args: &UpArgs, cluster: &Cluster, node: &Node) -> anyhow::Res
     }
 }
 
-/// The time that a node has to end in addition to the limits in its options. Most nodes need less
+/// The time that a node has to exit in addition to the limits in its options. Most nodes need less
 /// than a second. A node that hangs is killed.
 const AFTER_LIMITS: Duration = Duration::from_secs(9);
 
-/// Returns the longest time that a child process may take to end.
+/// Returns the longest time that a child process may take to exit.
 pub(crate) fn grace(args: &UpArgs, cluster: &Cluster, node: &Node) -> anyhow::Result<Duration> {
     let limits = match node.role {
         Role::Controller => Duration::ZERO,

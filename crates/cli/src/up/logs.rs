@@ -15,14 +15,14 @@ pub(super) const DIR: &str = "logs";
 /// The log file of `hearth up` itself.
 pub(super) const OWN: &str = "up.log";
 
-/// The longest log file. A longer one replaces the older file, so that a node has about twice this
-/// size on the disk.
+/// The maximum size of a log file. A longer one replaces the older file, so that a node has about
+/// twice this size on the disk.
 const LOG_MAX: u64 = 64 * 1024 * 1024;
 /// The time between two checks of the lengths. With it, a node that prints as much as it can stays
 /// within some hundred MiB.
 const LOOK_EVERY: Duration = Duration::from_secs(2);
 
-/// Opens a log file for new lines at its end. Makes the file and its directory if they are missing.
+/// Opens a log file for appending. Creates the file and its directory if they are missing.
 pub(super) fn open(path: &Path) -> anyhow::Result<File> {
     if let Some(dir) = path.parent() {
         fs::create_dir_all(dir).with_context(|| format!("making {}", dir.display()))?;
@@ -34,7 +34,7 @@ pub(super) fn open(path: &Path) -> anyhow::Result<File> {
         .with_context(|| format!("opening {}", path.display()))
 }
 
-/// Shortens the logs in a directory regularly. The future runs for ever and is dropped with the
+/// Rotates the logs in a directory regularly. The future runs for ever and is dropped with the
 /// cluster.
 pub(super) async fn keep_short(dir: PathBuf) {
     loop {
@@ -47,7 +47,7 @@ pub(super) async fn keep_short(dir: PathBuf) {
                 }
             }
         };
-        // An error here means that the runtime ends.
+        // An error here means that the runtime is shutting down.
         drop(blocking::run(look).await);
     }
 }

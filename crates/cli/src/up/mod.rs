@@ -171,8 +171,8 @@ pub(crate) fn plan_restored(
     Ok(plan::plan(&wanted, None, free, || seams.random.u64())?)
 }
 
-/// Makes the cluster's CA at the first start, and makes sure that each node has a certificate of
-/// it.
+/// Creates the cluster's CA at the first start, and makes sure that each node has a certificate
+/// signed by it.
 fn certify(args: &UpArgs, cluster: &Cluster, seams: &Seams) -> anyhow::Result<()> {
     if args.tls == UpTls::Off {
         if !args.listen.ip().is_loopback() {
@@ -214,7 +214,7 @@ fn is_free(addr: SocketAddr) -> Result<(), ListenError> {
 }
 
 /// The longest time for which a killed process of a known cluster may still hold an address. Its
-/// threads end one by one, and the last one holds the socket.
+/// threads exit one by one, and the last one holds the socket.
 const STILL_HELD_MS: u64 = 3_000;
 
 /// Checks that all addresses are free before any node starts. So the operator gets one line with
@@ -235,7 +235,7 @@ async fn check_free(cluster: &Cluster, known: bool, seams: &Seams) -> anyhow::Re
     Ok(())
 }
 
-/// Explains why a node cannot have its port, and names a remedy. `--listen` only moves the first
+/// Explains why a node cannot bind its port, and names a remedy. `--listen` only moves the first
 /// gateway. The ports of the other nodes were free when the cluster was created, but another
 /// process may use one since then.
 fn refused(error: ListenError, node: &Node, is_moved_by_listen: bool) -> anyhow::Error {
@@ -272,7 +272,7 @@ async fn supervised(announcement: &Announcement<'_>, seams: &Seams) -> anyhow::R
     info!("stopping the cluster");
     tokio::select! {
         () = supervisor.stop() => {}
-        // The remaining child processes end with this process.
+        // The remaining child processes exit with this process.
         Ok(()) = interrupted() => warn!("a second signal came; the running nodes are killed"),
     }
     outcome
@@ -289,7 +289,7 @@ async fn interrupted() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Shows on the terminal that Ctrl-C was received, because nodes may take some seconds to end.
+/// Shows on the terminal that Ctrl-C was received, because nodes may take some seconds to stop.
 async fn say_stopping() {
     if interrupted().await.is_ok() {
         // The line replaces the `^C` that the terminal shows.

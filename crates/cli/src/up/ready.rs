@@ -1,5 +1,5 @@
-//! The wait for a cluster that starts, and the ready file, which shows programs that the cluster
-//! answers.
+//! Waits for a starting cluster, and writes the ready file, which tells programs that the cluster
+//! is serving.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -22,16 +22,16 @@ use crate::cli::UpArgs;
 use crate::credentials::Credentials;
 use crate::show;
 
-/// The longest time until a new cluster answers for the first time.
+/// The longest time until a new cluster responds for the first time.
 const FIRST_READY: Duration = Duration::from_secs(120);
 /// The longest wait for all nodes of a known cluster. After it the cluster continues without the
 /// nodes that are not ready.
 const ALL_READY: Duration = Duration::from_secs(30);
 /// The time between two checks of the nodes. A check is one loopback request per node.
 const ASK_EVERY: Duration = Duration::from_millis(100);
-/// The number of checks that are left out while all nodes are ready and no process has ended.
+/// The number of checks that are skipped while all nodes are ready and no process has exited.
 const QUIET_TURNS: u32 = 9;
-/// The longest wait for a node's answer about its readiness.
+/// The longest wait for a node's readiness response.
 const ASK_DEADLINE: Duration = Duration::from_secs(1);
 
 /// The data for the announcement of a cluster.
@@ -83,7 +83,7 @@ struct ReadyNode<'a> {
 
 impl Announcement<'_> {
     /// Waits until the cluster is ready, and announces this. Then it keeps the ready file up to
-    /// date. It ends only with an error, and never after the announcement.
+    /// date. It returns only with an error, and never after the announcement.
     pub(crate) async fn when_ready(&self, pids: &Pids, seams: &Seams) -> anyhow::Result<()> {
         let seen = self.first_ready(pids, seams).await?;
         self.write_ready_file(&seen)?;
@@ -141,8 +141,8 @@ impl Announcement<'_> {
         Seen { pids, ready }
     }
 
-    /// Replaces the ready file if its content is out of date. A failure does not end the cluster:
-    /// the next check tries again.
+    /// Replaces the ready file if its content is out of date. A failure does not stop the cluster:
+    /// the next check retries.
     fn update(&self, written: &mut Written, seen: Seen) {
         if written.seen == seen {
             return;
@@ -169,7 +169,7 @@ impl Announcement<'_> {
         futures::future::join_all(asks).await
     }
 
-    /// Writes the ready file whole or not at all, so that programs never read half of it.
+    /// Writes the ready file atomically, so that programs never read half of it.
     fn write_ready_file(&self, seen: &Seen) -> anyhow::Result<()> {
         let Some(path) = &self.args.ready_file else {
             return Ok(());
@@ -215,7 +215,7 @@ impl Announcement<'_> {
         }
     }
 
-    /// Returns the names of the nodes that are not ready, and the place of their log.
+    /// Returns the names of the nodes that are not ready, and the location of their log.
     fn late(&self, ready: &[bool], waited: Duration) -> String {
         let nodes = self.cluster.nodes.iter().zip(ready);
         let missing: Vec<String> = nodes
@@ -242,8 +242,8 @@ enum Next {
     Wait,
     /// Too few nodes are ready, and the others are late. They may still recover.
     WaitOn,
-    /// The start fails. A new cluster that does not become ready has a mistake, and its operator is
-    /// there to see the error.
+    /// The start fails. A new cluster that does not become ready is misconfigured, and its operator
+    /// is there to see the error.
     GiveUp,
 }
 

@@ -17,7 +17,7 @@ pub(super) fn is_watched(args: &UpArgs) -> bool {
     args.log.is_none() && std::io::stdout().is_terminal() && std::io::stderr().is_terminal()
 }
 
-/// Prints a text for the person at the terminal. The cluster goes on if the terminal is closed.
+/// Prints a text for the person at the terminal. The cluster continues if the terminal is closed.
 pub(super) fn print(text: &str) {
     let _ = show(std::io::stdout(), text);
 }

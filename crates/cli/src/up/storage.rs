@@ -1,6 +1,6 @@
 //! The S3, DynamoDB and Kinesis servers of this machine, for each of these services that the
-//! operator has no other server for. They parse tenants' input with other people's libraries, so
-//! they run in a child process: a crash there leaves the cluster running.
+//! operator has no other server for. They parse tenants' input with third-party libraries, so they
+//! run in a child process: a crash there leaves the cluster running.
 //!
 //! The child reads its configuration as one line from its standard input, and reports its ports as
 //! one line on its standard output. It exits when its input is closed.
@@ -54,7 +54,7 @@ pub(super) struct Storage {
     tasks: TaskTracker,
 }
 
-/// The means to start the child process again.
+/// What is needed to restart the child process.
 #[derive(Debug)]
 struct Launcher {
     executable: PathBuf,
@@ -62,8 +62,9 @@ struct Launcher {
     config: ChildConfig,
 }
 
-/// Returns the keys that seal and open the secret of encrypted objects. They seal the access keys of
-/// users, too. The stored credentials are among them while others come from the environment.
+/// Returns the keys that encrypt and decrypt the secret of encrypted objects. They encrypt the
+/// access keys of users, too. The stored credentials are among them while others come from the
+/// environment.
 fn sealing_keys(args: &UpArgs, options: &hearth_gateway::Options) -> Vec<Secret> {
     let own = [&options.iam.key, &options.secret_access_key];
     let own = own.into_iter().filter(|key| !key.0.is_empty()).cloned();
@@ -73,8 +74,8 @@ fn sealing_keys(args: &UpArgs, options: &hearth_gateway::Options) -> Vec<Secret>
     own.chain(old).chain(stored).collect()
 }
 
-/// Starts the servers that are missing, and writes their addresses to the options of gateways. The
-/// key of the servers is a new one at each start.
+/// Starts the servers that are missing, and writes their endpoints to the options of gateways. The
+/// key of the servers is regenerated at each start.
 pub(super) async fn start(
     args: &mut UpArgs,
     cluster: &Cluster,
@@ -151,7 +152,7 @@ pub(super) async fn start(
 }
 
 impl Storage {
-    /// Ends the servers after the gateways, which pass requests on to them.
+    /// Stops the servers after the gateways, which forward requests to them.
     pub(super) async fn shutdown(self) {
         self.stop.cancel();
         self.tasks.close();
@@ -199,7 +200,7 @@ impl Launcher {
             let begun = seams.clock.monotonic_ms();
             match launched {
                 Ok(mut child) => {
-                    // Waiting for a child process closes its input, which would end it.
+                    // Waiting for a child process closes its input, which would terminate it.
                     let _tie = child.stdin.take();
                     let Some(status) = stop.run_until_cancelled(child.wait()).await else {
                         return end_child(&mut child, GRACE).await;

@@ -1,6 +1,6 @@
 //! The supervisor with one child process per node. It starts, watches and restarts the nodes, and
-//! ends them in order. A child process ends when its standard input does. So all child processes
-//! end if the supervisor is killed.
+//! stops them in order. A child process exits when its standard input closes. So all child
+//! processes exit if the supervisor is killed.
 
 use std::path::PathBuf;
 use std::process::Stdio;
@@ -22,7 +22,7 @@ use crate::credentials::{ACCESS_KEY_VAR, Credentials, DERIVED_KEY_VAR, SECRET_VA
 /// The variable with the number of threads of a node's async runtime. tokio reads it.
 const THREADS_VAR: &str = "TOKIO_WORKER_THREADS";
 
-/// The life after which a node that ends is restarted at once.
+/// The uptime after which a node that exits is restarted immediately.
 pub(super) const STEADY_MS: u64 = 10_000;
 /// The shortest wait before a restart of a node that does not stay up. The next constant is the
 /// longest wait.
@@ -35,7 +35,7 @@ pub(crate) struct Supervised {
     pub(crate) node: Node,
     pub(crate) config: PathBuf,
     pub(crate) log: PathBuf,
-    /// The time that the node has to end after SIGINT.
+    /// The time that the node has to exit after SIGINT.
     pub(crate) grace: Duration,
 }
 
@@ -71,7 +71,7 @@ impl Pids {
     }
 }
 
-/// The child processes of one role. They end together.
+/// The child processes of one role. They are stopped together.
 #[derive(Debug)]
 struct Group {
     role: Role,
@@ -100,10 +100,10 @@ impl Group {
 #[derive(Debug)]
 pub(crate) struct Supervisor {
     pub(crate) pids: Pids,
-    /// Cancelled before the nodes are stopped. A node that ends after that is not restarted.
+    /// Cancelled before the nodes are stopped. A node that exits after that is not restarted.
     ending: CancellationToken,
-    /// The groups in the order in which they are ended. Gateways finish their requests while there
-    /// are workers, and workers finish theirs while there are controllers.
+    /// The groups in the order in which they are stopped. Gateways finish their requests while
+    /// there are workers, and workers finish theirs while there are controllers.
     groups: [Group; 3],
 }
 
@@ -148,7 +148,7 @@ impl Supervisor {
         Ok(supervisor)
     }
 
-    /// Ends all nodes, role by role.
+    /// Stops all nodes, role by role.
     pub(crate) async fn stop(self) {
         self.ending.cancel();
         for group in &self.groups {
@@ -176,8 +176,8 @@ impl Keeper {
             let begun = self.seams.clock.monotonic_ms();
             match self.spawn() {
                 Ok(mut child) => {
-                    // Waiting for a child process closes its input, and that would end the child
-                    // process. So the other end is held here.
+                    // Waiting for a child process closes its input, and that would terminate the
+                    // child process. So the other end is held here.
                     let _tie = child.stdin.take();
                     self.pids.set(self.position, child.id().unwrap_or(0));
                     if self.watch(&mut child).await {
@@ -202,11 +202,12 @@ impl Keeper {
         }
     }
 
-    /// Waits for the node's end, and returns whether the node stays down.
+    /// Waits for the node to exit, and returns whether the node stays down.
     async fn watch(&self, child: &mut Child) -> bool {
         tokio::select! {
             status = child.wait() => {
-                // The signal that ends the supervisor may also have reached its child processes.
+                // The signal that terminates the supervisor may also have reached its child
+                // processes.
                 if self.ending.is_cancelled() {
                     return true;
                 }
@@ -255,8 +256,8 @@ impl Keeper {
 
 pub(super) async fn end_child(child: &mut Child, grace: Duration) {
     if let Some(pid) = child.id().and_then(|pid| i32::try_from(pid).ok()) {
-        // The child process may have ended in the meantime, and then there is nothing to signal.
-        // The signal is SIGINT, because all other nodes end as well.
+        // The child process may have exited in the meantime, and then there is nothing to signal.
+        // The signal is SIGINT, because all other nodes stop as well.
         let _ = nix::sys::signal::kill(
             nix::unistd::Pid::from_raw(pid),
             nix::sys::signal::Signal::SIGINT,
@@ -306,7 +307,7 @@ mod tests {
         let supervisor = Supervisor::new(1);
         let addr = SocketAddr::from(([127, 0, 0, 1], 0));
         let keeper = Keeper {
-            // This program ends at once.
+            // This program exits immediately.
             executable: "true".into(),
             node: Supervised {
                 node: Node {

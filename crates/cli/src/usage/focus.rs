@@ -1,5 +1,5 @@
-//! The bill as CSV in the format of the FinOps Foundation, which tools for costs read. Source:
-//! <https://focus.finops.org/focus-specification/v1-2/>
+//! The bill as CSV in the format of the FinOps Foundation, which cost management tools read.
+//! Source: <https://focus.finops.org/focus-specification/v1-2/>
 
 use hearth_core::Arn;
 use hearth_core::usage::decimal;

@@ -1,5 +1,4 @@
-//! The handling of events: the number of tries, the longest wait, and the destinations of the
-//! results.
+//! Asynchronous invocation settings: retry attempts, maximum event age, and result destinations.
 
 use serde::{Deserialize, Serialize};
 
@@ -13,22 +12,22 @@ use crate::name::Qualifier;
 /// The configuration of one version or alias.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EventInvokeConfig {
-    /// The members that are set.
+    /// The fields that are set.
     pub members: EventInvokeMembers,
     /// The time of the last change.
     pub last_modified: UnixMs,
 }
 
-/// The members of a request for such a configuration.
+/// The fields of a request that sets an event invoke configuration.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EventInvokeMembers {
-    /// The number of tries after the first.
+    /// The number of retries after the first attempt.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retries: Option<u32>,
-    /// The longest wait of an event, seconds.
+    /// The maximum age of an event, in seconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_age_s: Option<u32>,
-    /// The destinations of the results, if the request had any such member.
+    /// The destinations of the results, if the request specified any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub destinations: Option<Destinations>,
 }
@@ -39,7 +38,7 @@ pub struct Destinations {
     /// The destination of the record when the function has succeeded.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub on_success: Option<String>,
-    /// The destination of the record when the event is given up.
+    /// The destination of the record when the event finally fails.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub on_failure: Option<String>,
 }
@@ -50,8 +49,8 @@ impl Destinations {
         self.on_failure.iter().chain(&self.on_success)
     }
 
-    /// Returns a destination that is a queue or topic with an order. It accepts no message without
-    /// a group, and records have none.
+    /// Returns a destination that is a FIFO queue or topic. These reject messages without a group,
+    /// and invocation records have none.
     pub fn fifo(&self) -> Option<&String> {
         self.iter()
             .find(|arn| matches!(Arn::parts(arn).service, "sqs" | "sns") && arn.ends_with(".fifo"))
@@ -70,7 +69,7 @@ impl EventInvokeConfig {
 }
 
 /// Checks that results may be sent to an ARN. Returns `None` for a kind that accepts none.
-/// Otherwise returns the name of the function, if the ARN is one of a function.
+/// Otherwise returns the name of the function, if the ARN is a function ARN.
 fn check_destination(arn: &str) -> Option<Option<&str>> {
     let arn = Arn::parse(arn)?;
     match arn.service {
@@ -81,8 +80,8 @@ fn check_destination(arn: &str) -> Option<Option<&str>> {
 }
 
 impl EventInvokeMembers {
-    /// Checks for the faults that AWS refuses for every function. `name` is the function's name;
-    /// `exists` returns whether a function of a name exists.
+    /// Checks for the errors that AWS rejects for every function. `name` is the function's name;
+    /// `exists` returns whether a function with a given name exists.
     pub fn check(&self, name: &str, exists: impl Fn(&str) -> bool) -> Result<()> {
         let Some(destinations) = &self.destinations else {
             return Ok(());

@@ -1,6 +1,6 @@
-//! The settings of a function besides its code and configuration, each for a version or an alias.
-//! They are resource policies, the handling of events, URLs, runtime management and code signing.
-//! This module has the effects of changes on a function.
+//! Function settings other than code and configuration, stored per version or alias: resource
+//! policies, asynchronous invocation settings, URLs, runtime management and code signing. This
+//! module applies changes to them.
 
 mod event_invoke;
 mod permissions;
@@ -19,7 +19,7 @@ use crate::policy::{Policy, Statement};
 pub use event_invoke::{Destinations, EventInvokeConfig, EventInvokeMembers};
 pub use urls::{Cors, InvokeMode, NO_FUNCTION, NO_URL, UrlAuth, UrlConfig, UrlMembers};
 
-/// The qualifier for a request without one: AWS means `$LATEST`, and the settings are kept under
+/// The qualifier for a request without one: AWS means `$LATEST`, and the settings are stored under
 /// it.
 pub const LATEST: Qualifier = Qualifier::Version(Version::Latest);
 
@@ -29,19 +29,19 @@ pub struct Attached {
     /// The resource policies, which let others use the function.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub policies: BTreeMap<Qualifier, Policy>,
-    /// The handling of events: the number of tries, the longest wait, and the destinations.
+    /// Asynchronous invocation settings: retry attempts, maximum event age, and destinations.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub event_invoke: BTreeMap<Qualifier, EventInvokeConfig>,
-    /// Addresses that reach the function without the API.
+    /// Function URLs, which invoke the function without the Lambda API.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub urls: BTreeMap<Qualifier, UrlConfig>,
     /// Whether the function may be part of a loop of functions that invoke each other.
     #[serde(default, skip_serializing_if = "is_false")]
     pub allows_recursion: bool,
-    /// The times of runtime updates. A version without an entry has AWS's `Auto`.
+    /// When the runtime is updated. A version without an entry has AWS's `Auto`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub runtime_management: BTreeMap<Qualifier, RuntimeManagement>,
-    /// ARN of the code signing configuration that the function's code has to meet.
+    /// ARN of the code signing configuration that the function's code has to satisfy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub code_signing: Option<String>,
 }
@@ -51,12 +51,12 @@ fn is_false(is: &bool) -> bool {
     !*is
 }
 
-/// The time of runtime updates of a version.
+/// When a version's runtime is updated.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RuntimeManagement {
     /// `Auto`, `FunctionUpdate` or `Manual`.
     pub update_on: String,
-    /// The runtime version that is kept, with `Manual`.
+    /// The pinned runtime version, with `Manual`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub runtime_version_arn: Option<String>,
 }
@@ -71,7 +71,7 @@ pub enum AttachedChange {
         qualifier: Option<Qualifier>,
         /// The statement, which has an id.
         statement: Box<Statement>,
-        /// The expected revision. The change is refused for any other revision.
+        /// The expected revision. The change is rejected for any other revision.
         revision_id: Option<String>,
     },
     /// Removes a statement.
@@ -80,7 +80,7 @@ pub enum AttachedChange {
         qualifier: Option<Qualifier>,
         /// The statement's id.
         sid: String,
-        /// The expected revision. The change is refused for any other revision.
+        /// The expected revision. The change is rejected for any other revision.
         revision_id: Option<String>,
     },
     /// Replaces a policy; `None` removes it.
@@ -89,16 +89,16 @@ pub enum AttachedChange {
         qualifier: Option<Qualifier>,
         /// The new policy.
         policy: Option<Box<Policy>>,
-        /// The expected revision. The change is refused for any other revision.
+        /// The expected revision. The change is rejected for any other revision.
         revision_id: Option<String>,
     },
-    /// Sets the handling of events.
+    /// Sets the asynchronous invocation configuration.
     SetEventInvoke {
         /// The version or alias of the configuration.
         qualifier: Option<Qualifier>,
-        /// The members of the request.
+        /// The request's fields.
         members: EventInvokeMembers,
-        /// Whether members that the request does not have stay as they are.
+        /// Whether fields that the request omits are left unchanged.
         is_update: bool,
     },
     /// Removes the configuration. Events are then handled with AWS's defaults.
@@ -106,18 +106,18 @@ pub enum AttachedChange {
         /// The version or alias of the configuration.
         qualifier: Option<Qualifier>,
     },
-    /// Makes a URL.
+    /// Creates a URL.
     CreateUrl {
         /// The alias of the URL, or `None` for the function.
         qualifier: Option<Qualifier>,
-        /// The members of the request.
+        /// The request's fields.
         members: UrlMembers,
     },
-    /// Changes a URL, for the members of the request.
+    /// Updates the URL fields that the request sets.
     UpdateUrl {
         /// The alias of the URL, or `None` for the function.
         qualifier: Option<Qualifier>,
-        /// The members of the request.
+        /// The request's fields.
         members: UrlMembers,
     },
     /// Removes a URL.
@@ -130,7 +130,7 @@ pub enum AttachedChange {
         /// Whether the function may be part of a loop.
         allow: bool,
     },
-    /// Sets the time of runtime updates.
+    /// Sets when the runtime is updated.
     SetRuntimeManagement {
         /// The version of the function.
         qualifier: Option<Qualifier>,
@@ -151,7 +151,7 @@ pub struct Stamp<'a> {
     pub region: &'a str,
     /// The next revision of the changed resource.
     pub revision_id: &'a str,
-    /// The present time.
+    /// The current time.
     pub at: UnixMs,
 }
 
@@ -183,7 +183,7 @@ impl Attached {
 }
 
 impl Function {
-    /// Carries out a change.
+    /// Applies a change.
     pub fn attach(&mut self, change: &AttachedChange, stamp: &Stamp<'_>) -> Result<()> {
         match change {
             AttachedChange::Permit {

@@ -1,4 +1,5 @@
-//! Tests of the effects of each change on a function, and of refusals in AWS's words, as tables.
+//! Table-driven tests of each change's effect on a function, and of rejections with AWS's error
+//! messages.
 
 use super::*;
 use crate::function::{CodeRef, FunctionConfig, FunctionVersion, State, UpdateStatus};

@@ -1,4 +1,4 @@
-//! URLs of functions: addresses that reach them over plain HTTP, without the API.
+//! Function URLs: plain HTTP endpoints that invoke a function without the Lambda API.
 
 use serde::{Deserialize, Serialize};
 
@@ -18,7 +18,7 @@ pub enum UrlAuth {
     AwsIam,
 }
 
-/// The way in which the function answers.
+/// How the function returns its response.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum InvokeMode {
     /// The whole response at once.
@@ -28,8 +28,7 @@ pub enum InvokeMode {
     ResponseStream,
 }
 
-/// The rules for browsers about requests from other origins (CORS); the members are as they were
-/// sent.
+/// The CORS configuration. Fields are stored as they were sent.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Cors {
     /// Whether cookies may be sent.
@@ -47,7 +46,7 @@ pub struct Cors {
     /// Headers that scripts may see.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub exposed: Option<Vec<String>>,
-    /// The time that browsers may keep these rules, seconds.
+    /// How long browsers may cache these rules, in seconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_age_s: Option<u32>,
 }
@@ -59,18 +58,18 @@ pub struct UrlConfig {
     pub id: String,
     /// The required authentication of callers.
     pub auth: UrlAuth,
-    /// The rules for browsers as they were last set. [`UrlConfig::cors`] returns the valid ones.
+    /// The CORS rules as last set. [`UrlConfig::cors`] returns the valid ones.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cors: Option<Cors>,
-    /// The way in which the function answers.
+    /// How the function returns its response.
     pub mode: InvokeMode,
-    /// The time when the URL was made.
+    /// The time when the URL was created.
     pub created: UnixMs,
     /// The time of the last change.
     pub last_modified: UnixMs,
 }
 
-/// The members of a request for a URL.
+/// The fields of a request that creates or updates a URL.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UrlMembers {
     /// See [`UrlConfig::auth`].
@@ -85,8 +84,8 @@ pub struct UrlMembers {
 }
 
 impl UrlConfig {
-    /// Returns the rules for browsers, if there are any. An update removes them with a `Cors`
-    /// without members.
+    /// Returns the CORS rules, if there are any. An update removes them with a `Cors` that has no
+    /// fields.
     #[must_use]
     pub fn cors(&self) -> Option<&Cors> {
         self.cors.as_ref().filter(|cors| **cors != Cors::default())

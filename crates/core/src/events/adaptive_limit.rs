@@ -1,13 +1,13 @@
-//! The number of a function's events that one dispatcher runs at a time. A throttled event goes
-//! back to the log for seconds and then minutes. So a function with limited concurrency would be
+//! Limits how many of a function's events one dispatcher runs at a time. A throttled event goes
+//! back to the log for seconds and then minutes, so a function with limited concurrency would sit
 //! idle while its events wait. Instead, leased events wait here until they may run, and events that
 //! would only wait are not leased.
 //!
-//! The limit is found as TCP finds that of a path (Jacobson, "Congestion Avoidance and Control",
+//! The limit adapts like TCP's congestion window (Jacobson, "Congestion Avoidance and Control",
 //! 1988). A throttle lowers it to the number of running events. Successes at the limit raise it
-//! again, by more each time until the next throttle. Time raises it too, since a function may take
-//! minutes. So several dispatchers share a function's concurrency without knowing each other. A
-//! dispatcher without a part of it rests (`rest`).
+//! again, by more each time until the next throttle. It also rises over time, since a function may
+//! run for minutes. This lets several dispatchers share a function's concurrency without
+//! coordination. A dispatcher that gets no share pauses (`rest`).
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,7 +22,7 @@ const ROUNDS: u32 = 2;
 /// Time at the limit after which the limit is raised, even without successes. Each throttle doubles
 /// it.
 pub const PROBE_MS: u64 = 1_000;
-/// Longest such time.
+/// Upper bound of the probe interval.
 const PROBE_MAX_MS: u64 = 30_000;
 /// Limit above which a function counts as unlimited.
 const LIMIT_MAX: u32 = 4_096;
@@ -30,7 +30,7 @@ const LIMIT_MAX: u32 = 4_096;
 /// Time for which a limit is kept after the last event, since throttled events come back.
 const KEPT_MS: u64 = 600_000;
 
-/// The free part of a dispatcher's room.
+/// How much of a dispatcher's capacity is free.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Space {
     /// Less than an eighth is free, or nothing.
@@ -42,7 +42,7 @@ pub enum Space {
 }
 
 impl Space {
-    /// Returns the value for so much free room.
+    /// Classifies an amount of free capacity.
     pub fn of(free: usize, total: usize) -> Self {
         if free == 0 || free < total / 8 {
             Self::Last
@@ -58,7 +58,7 @@ impl Space {
 #[derive(Clone, Debug, Default)]
 pub struct AdaptiveLimits {
     flows: BTreeMap<FunctionKey, Flow>,
-    /// The first limit of a function. `None`: it begins without one.
+    /// A function's initial limit. `None`: it starts unlimited.
     first: Option<u32>,
 }
 
@@ -67,7 +67,7 @@ struct Flow {
     /// Leased events that wait until they may run.
     waiting: u32,
     running: u32,
-    /// Ended events with a record that is still being sent.
+    /// Completed events whose record is still being sent.
     ending: u32,
     limit: Option<Limit>,
     rest: Rest,
@@ -80,9 +80,9 @@ struct Limit {
     most: u32,
     /// Successes while the limit held back further events.
     successes: u32,
-    /// Amount of the next raise.
+    /// Size of the next increase.
     step: u32,
-    /// Time at which the limit is raised even if no event ended.
+    /// Time at which the limit is raised even if no event completed.
     probe_at: MonotonicMs,
     probe_after_ms: u64,
 }
@@ -102,7 +102,7 @@ impl Limit {
         self.most = self.most.saturating_add(self.step);
         self.successes = 0;
         if self.step > 1 {
-            // The raise before this one was not too much.
+            // The previous increase did not overshoot.
             self.probe_after_ms = PROBE_MS;
         }
         self.step = self.step.saturating_mul(2);
@@ -111,7 +111,7 @@ impl Limit {
 }
 
 impl Flow {
-    /// Returns the number of events that take room.
+    /// Returns the number of events that use capacity.
     fn held(&self) -> u32 {
         let begun = self.running.saturating_add(self.ending);
         self.waiting.saturating_add(begun)
@@ -127,7 +127,8 @@ impl Flow {
         self.running < limit.most
     }
 
-    /// Notes the end of an event. `before` is the number that ran, with the ended one.
+    /// Records that an event completed. `before` is the number that were running, including this
+    /// one.
     fn on_end(&mut self, end: AttemptEnd, before: u32, now: MonotonicMs) {
         match end {
             AttemptEnd::Throttled | AttemptEnd::SystemError => {
@@ -136,7 +137,7 @@ impl Flow {
                     self.rest.begin(now);
                 }
             }
-            // Without events that wait, a success shows nothing about the limit.
+            // If no events are waiting, a success says nothing about the limit.
             AttemptEnd::Succeeded | AttemptEnd::FunctionError => {
                 self.rest.shorten();
                 let is_bound = |limit: &Limit| before >= limit.most || self.waiting > 0;
@@ -156,7 +157,7 @@ impl Flow {
         let after_ms = known.map_or(PROBE_MS, |limit| {
             limit.probe_after_ms.saturating_mul(2).min(PROBE_MAX_MS)
         });
-        // Events that began together are throttled together, and count once.
+        // Events that started together are throttled together, and count once.
         let is_new = known.is_none_or(|limit| limit.step > 1 || limit.most > runs);
         let probe_after_ms = match known {
             Some(limit) if !is_new => limit.probe_after_ms,
@@ -187,8 +188,8 @@ impl Flow {
 }
 
 impl AdaptiveLimits {
-    /// Makes the limits, with one before the first throttle. It is for events that cannot be given
-    /// back without effects.
+    /// Creates limits with an initial value that applies before the first throttle. For events that
+    /// cannot be released without side effects.
     pub fn starting_with(first: u32) -> Self {
         Self {
             flows: BTreeMap::new(),
@@ -196,7 +197,7 @@ impl AdaptiveLimits {
         }
     }
 
-    /// Notes a leased event.
+    /// Records a leased event.
     pub fn arrive(&mut self, function: &FunctionKey, now: MonotonicMs) {
         let flow = self.flows.entry(function.clone());
         let flow = flow.or_insert_with(|| Flow {
@@ -207,7 +208,7 @@ impl AdaptiveLimits {
         flow.seen = now;
     }
 
-    /// Begins a waiting event, if the limit allows it.
+    /// Starts a waiting event, if the limit allows it.
     pub fn begin(&mut self, function: &FunctionKey, now: MonotonicMs) -> bool {
         let Some(flow) = self.flows.get_mut(function) else {
             return true;
@@ -220,15 +221,15 @@ impl AdaptiveLimits {
         may_run
     }
 
-    /// Removes a waiting event that did not begin.
+    /// Removes a waiting event that did not start.
     pub fn leave(&mut self, function: &FunctionKey) {
         if let Some(flow) = self.flows.get_mut(function) {
             flow.waiting = flow.waiting.saturating_sub(1);
         }
     }
 
-    /// Notes the end of a running event; `None`: its outcome is unknown. Returns the number of
-    /// waiting events that may begin now.
+    /// Records the completion of a running event; `None`: its outcome is unknown. Returns the
+    /// number of waiting events that may start now.
     pub fn end(
         &mut self,
         function: &FunctionKey,
@@ -247,22 +248,22 @@ impl AdaptiveLimits {
         most.saturating_sub(flow.running).min(flow.waiting)
     }
 
-    /// Notes that an ended event still takes room, until [`Self::end_notifying`].
+    /// Records that a completed event still uses capacity, until [`Self::end_notifying`].
     pub fn begin_notifying(&mut self, function: &FunctionKey) {
         if let Some(flow) = self.flows.get_mut(function) {
             flow.ending += 1;
         }
     }
 
-    /// Notes that the record of an ended event was sent.
+    /// Records that the record of a completed event was sent.
     pub fn end_notifying(&mut self, function: &FunctionKey) {
         if let Some(flow) = self.flows.get_mut(function) {
             flow.ending = flow.ending.saturating_sub(1);
         }
     }
 
-    /// Forgets functions without events here: at once without a limit, else after some minutes. It
-    /// also ends rests. Call it before [`Self::full`].
+    /// Drops functions that have no events here: immediately if they have no limit, otherwise after
+    /// some minutes. Also ends expired pauses. Call it before [`Self::full`].
     pub fn sweep(&mut self, now: MonotonicMs) {
         self.flows.retain(|_, flow| {
             flow.rest.end(now);
@@ -272,10 +273,10 @@ impl AdaptiveLimits {
         });
     }
 
-    /// Returns the functions that should get no more leases, `most` at most. If room is scarce,
-    /// these are all limited functions with waiting events. The last room is not for a function
-    /// that has most of the taken room, even without a limit. Its events may take minutes, and so
-    /// may the sending of their records.
+    /// Returns up to `most` functions that should get no more leases. If capacity is scarce, these
+    /// are all limited functions with waiting events. The last free capacity is withheld from a
+    /// function that holds most of the used capacity, even if it has no limit: its events may take
+    /// minutes, and so may sending their records.
     pub fn full(&self, space: Space, most: usize) -> BTreeSet<FunctionKey> {
         let is_scarce = space < Space::Ample;
         let taken = self.flows.values().map(Flow::held);
@@ -285,7 +286,8 @@ impl AdaptiveLimits {
             let Some(limit) = &flow.limit else {
                 return has_most;
             };
-            // As many events may wait as run. They are the work until the log is asked again.
+            // As many events may wait as are running. They supply work until the log is polled
+            // again.
             let has_enough = flow.waiting >= limit.most;
             let is_busy = flow.waiting > 0 || flow.running >= limit.most;
             has_most || has_enough || is_scarce && is_busy || flow.rest.is_on()
@@ -320,8 +322,8 @@ mod tests {
         }
     }
 
-    /// Runs rounds of a function with so much capacity: all events that may run begin together.
-    /// Returns the numbers of run and throttled events.
+    /// Runs rounds of a function with the given capacity: all events that may run start together.
+    /// Returns how many events ran and how many were throttled.
     fn rounds(
         limits: &mut AdaptiveLimits,
         function: &FunctionKey,
@@ -386,7 +388,7 @@ mod tests {
         (0..90).for_each(|_| limits.arrive(&f, NOW));
         assert!(limits.begin(&f, NOW));
         limits.end(&f, Some(AttemptEnd::SystemError), NOW);
-        // No event ends, and nothing shows that more is too much.
+        // No event completes, and nothing indicates that a higher limit is too high.
         let running = |at_ms: u64, limits: &mut AdaptiveLimits| {
             let mut begun = 0_u32;
             while limits.begin(&f, MonotonicMs(at_ms)) {
@@ -440,8 +442,7 @@ mod tests {
             limits.leave(&f);
         }
         assert!(limits.full(Space::Ample, 9).is_empty());
-        // The function runs as many events as it may. If room is scarce, other functions come
-        // first.
+        // The function is at its limit. If capacity is scarce, other functions come first.
         assert_eq!(limits.full(Space::Scarce, 9), BTreeSet::from([f.clone()]));
     }
 
@@ -459,7 +460,7 @@ mod tests {
         assert!(limits.full(Space::Last, 9).is_empty(), "each has its half");
     }
 
-    /// A queue that does not answer, for example, delays the dispatcher.
+    /// A queue that does not respond, for example, delays the dispatcher.
     #[test]
     fn an_event_takes_room_until_its_receivers_are_notified() {
         let (mut limits, f, g) = (AdaptiveLimits::default(), key("f"), key("g"));

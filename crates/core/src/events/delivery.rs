@@ -1,4 +1,5 @@
-//! A delivery: work that one service owes to a receiver, with the data of its message in the log.
+//! A delivery: a message that a service must send to a receiver, and the data stored with it in the
+//! log.
 
 use serde::{Deserialize, Serialize};
 
@@ -7,20 +8,20 @@ use crate::store::Body;
 /// Service and kind of targets that are receivers. A name begins with the service: `sns/a/b`.
 pub const DELIVERIES: &str = "hearth/delivery";
 
-/// Details of a delivery beside its payload.
+/// Details of a delivery besides its payload.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeliveryDetails {
-    /// The number of attempts before the log had the delivery.
+    /// The number of attempts before the delivery was appended to the log.
     pub earlier: u32,
-    /// The details that the service needs.
+    /// Service-specific details.
     pub details: Body,
-    /// The trace that the attempts continue. It counts the runs of functions, which ends loops.
+    /// The trace that the attempts continue. It counts function invocations, to break loops.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub trace: String,
-    /// The end of the attempt before the log had the delivery.
+    /// How the attempt failed before the delivery was appended to the log.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failure: Option<String>,
-    /// Whether that attempt was the last one. Operators can have more attempts made.
+    /// Whether that attempt was the last one. Operators can trigger more attempts.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_refused: bool,
 }

@@ -1,6 +1,6 @@
-//! The documents for the destinations that a function names for the end of its events. They are
-//! invocation records for destinations, and attributes of messages for dead-letter queues. The
-//! sending, and each service's envelope, are elsewhere.
+//! The documents sent to a function's destinations when an event completes: invocation records for
+//! destinations, and message attributes for dead-letter queues. Sending, and each service's
+//! envelope, are implemented elsewhere.
 
 use std::borrow::Cow;
 
@@ -26,37 +26,37 @@ pub fn bus_detail_type(condition: Condition) -> &'static str {
     }
 }
 
-/// The end of an event.
+/// The final outcome of an event.
 #[derive(Clone, Copy, Debug)]
 pub struct Invocation<'a> {
-    /// Time of the end.
+    /// Completion time.
     pub at: UnixMs,
     /// Id of the request, the same for all attempts.
     pub request_id: &'a str,
     /// ARN of the function, with the qualifier of the request.
     pub function_arn: &'a str,
-    /// Condition of the end.
+    /// Why the event completed.
     pub condition: Condition,
     /// Attempts that counted, after the decision. Zero: the event was never tried.
     pub attempts: u32,
     /// Payload of the event.
     pub payload: &'a [u8],
-    /// The last answer of the function, if it ever ran.
+    /// The last response of the function, if it ever ran.
     pub response: Option<Response<'a>>,
 }
 
-/// An answer of a function.
+/// A function's response.
 #[derive(Clone, Copy, Debug)]
 pub struct Response<'a> {
     /// The version that ran.
     pub executed_version: Version,
     /// `Unhandled`, if it failed.
     pub function_error: Option<&'a str>,
-    /// Payload of the answer.
+    /// The response payload.
     pub payload: &'a [u8],
 }
 
-/// Status of every answer of a function, failed or not: "Function errors are HTTP 200".
+/// Status of every function response, failed or not: "Function errors are HTTP 200".
 const ANSWERED: u16 = 200;
 
 #[derive(Serialize)]
@@ -92,15 +92,15 @@ struct ResponseContext<'a> {
 }
 
 impl Invocation<'_> {
-    /// Returns the invocation record, JSON. Members without information are left out:
-    /// `functionError` of a success, and the whole response if there was none.
+    /// Returns the invocation record, JSON. Empty fields are omitted: `functionError` of a success,
+    /// and the whole response if there was none.
     pub fn record(&self) -> Result<String> {
         let response = self.response.as_ref();
         let answered = response.map(|r| embedded(r.payload)).transpose()?;
         self.record_with(Some(embedded(self.payload)?), answered)
     }
 
-    /// Returns the record without the event and the answer. "If the combined size of the function
+    /// Returns the record without the event and the response. "If the combined size of the function
     /// request and response payload exceeds the limit, Lambda will drop the payload when sending
     /// `OnFailure` event to the destination."
     pub fn record_without_payloads(&self) -> Result<String> {
@@ -133,7 +133,7 @@ impl Invocation<'_> {
     }
 }
 
-/// Returns a payload as part of a document, with each number as it was sent. A payload that is no
+/// Returns a payload as part of a document, with each number as it was sent. A payload that is not
 /// JSON becomes a string. An empty one becomes null.
 fn embedded(payload: &[u8]) -> Result<Box<RawValue>> {
     if payload.is_empty() {
@@ -150,8 +150,8 @@ fn unwritable(error: &serde_json::Error) -> Error {
     Error::new(ErrorCode::Internal, text)
 }
 
-/// Returns a text that queues and topics accept, with a mark for each character that they refuse:
-/// "#x9 | #xA | #xD | #x20 to #xD7FF | #xE000 to #xFFFD | #x10000 to #x10FFFF" are allowed.
+/// Returns a text that queues and topics accept, with a placeholder for each character that they
+/// reject: "#x9 | #xA | #xD | #x20 to #xD7FF | #xE000 to #xFFFD | #x10000 to #x10FFFF" are allowed.
 pub fn sendable(text: &str) -> Cow<'_, str> {
     let is_refused = |c: char| matches!(c, '\0'..='\u{8}' | '\u{b}' | '\u{c}' | '\u{e}'..='\u{1f}' | '\u{fffe}' | '\u{ffff}');
     if text.contains(is_refused) {
@@ -176,7 +176,7 @@ pub fn object_key(function: &FunctionName, at: UnixMs, random: &str) -> String {
 pub struct DeadLetter {
     /// "RequestID (String): The ID of the invocation request."
     pub request_id: String,
-    /// "ErrorCode (Number): The HTTP status code." It is the status of the answer, which a function
+    /// "ErrorCode (Number): The HTTP status code." It is the response status, which a function
     /// error has too.
     pub error_code: u16,
     /// "ErrorMessage (String): The first 1 KB of the error message."
@@ -195,8 +195,8 @@ pub struct MessageAttribute {
 }
 
 impl DeadLetter {
-    /// Returns the dead letter of an event that the function failed for good. `response` is the
-    /// function's last answer.
+    /// Returns the dead letter of an event that failed permanently with a function error.
+    /// `response` is the function's last response.
     pub fn of_function_error(request_id: &str, response: &[u8]) -> Self {
         #[derive(serde::Deserialize)]
         #[serde(rename_all = "camelCase")]
@@ -211,13 +211,13 @@ impl DeadLetter {
         Self::new(request_id, ANSWERED, &message)
     }
 
-    /// Returns the dead letter of an event that ended without its function. It has the status and
-    /// text that a client would have got.
+    /// Returns the dead letter of an event that failed without running its function. It has the
+    /// status and text that a client would have received.
     pub fn new(request_id: &str, error_code: u16, message: &str) -> Self {
         let message = sendable(first_kb(message));
-        // A mark may be longer than the character that it replaces.
+        // A placeholder may be longer than the character that it replaces.
         let kept = first_kb(&message);
-        // Queues take no attribute without a value.
+        // Queues reject attributes with an empty value.
         let kept = if kept.is_empty() { "Unknown" } else { kept };
         Self {
             request_id: request_id.to_owned(),
@@ -278,7 +278,7 @@ mod tests {
         )
     }
 
-    /// The members and their order are recorded from AWS.
+    /// The fields and their order are recorded from AWS.
     #[test]
     fn records_are_as_aws_writes_them() {
         let failed = br#"{"errorMessage":"no","errorType":"Exception"}"#;

@@ -1,4 +1,4 @@
-//! An event invocation, with the data of its message in the log.
+//! An asynchronous invocation, and the data stored with its message in the log.
 
 use serde::{Deserialize, Serialize};
 
@@ -32,7 +32,7 @@ impl FunctionKey {
     }
 }
 
-/// Details of an event invocation beside its payload.
+/// Details of an event invocation besides its payload.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EventDetails {
     /// The version or alias of the request. An alias is resolved at each attempt.
@@ -49,10 +49,10 @@ pub struct EventDetails {
     pub source: String,
 }
 
-/// An event invocation of the log.
+/// An asynchronous invocation stored in the log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Event {
-    /// The id in the answer to the client, the same for every attempt.
+    /// The id returned to the client, the same for every attempt.
     pub request_id: String,
     /// The function.
     pub function: FunctionKey,
@@ -63,10 +63,10 @@ pub struct Event {
     pub accepted: UnixMs,
     /// Attempts so far.
     pub progress: Progress,
-    /// The latest attempts that did not end the event.
+    /// The latest attempts that did not complete the event.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub tried: Vec<Tried>,
-    /// The present state.
+    /// The current state.
     pub phase: Phase,
 }
 
@@ -96,7 +96,7 @@ fn unreadable(error: &dyn std::fmt::Display) -> Error {
 
 impl Event {
     /// Returns the ARN of the request, as records have it. Recorded from AWS, with `$LATEST` where
-    /// no qualifier was named.
+    /// no qualifier was given.
     pub fn arn(&self, region: &str) -> String {
         let arn = function_arn(region, &self.function.account, &self.function.function);
         let qualifier = self.details.qualifier.as_ref().unwrap_or(&LATEST);

@@ -1,9 +1,9 @@
 //! Event (asynchronous) invocations: the attempts of an event, and the records for destinations and
-//! dead-letter queues. The message log keeps the events (`crate::messages`).
+//! dead-letter queues. The message log stores the events (`crate::messages`).
 //!
-//! A dispatcher leases due events, and asks [`retry`] before each attempt and after it. At the end
-//! it sends a record to the function's destinations, and then settles the event. If the dispatcher
-//! is lost in between, the record is sent twice instead of never.
+//! A dispatcher leases due events, and consults [`retry`] before each attempt and after it. When
+//! the event completes, it sends a record to the function's destinations, and then settles the
+//! event. If the dispatcher fails in between, the record is sent twice instead of never.
 
 pub mod adaptive_limit;
 mod delivery;

@@ -1,26 +1,27 @@
-//! The rest of a function: the time in which a dispatcher leaves its events to others. It begins
-//! when none of the events runs here and the last one could not run. Mostly, other dispatchers have
-//! all of the function's concurrency then. Further events would only go back into the log, for
-//! seconds and then minutes, and be missing where they can run.
+//! A pause during which a dispatcher leaves a function's events to other dispatchers. It starts
+//! when none of the events is running here and the last one could not run. Usually other
+//! dispatchers then hold all of the function's concurrency. Leasing more events would only send
+//! them back to the log, for seconds and then minutes, and keep them from the dispatchers that can
+//! run them.
 
 use crate::ids::MonotonicMs;
 
-/// Shortest and longest rest, milliseconds. The first is short, for a function that was only quick.
-/// The second is short enough for the case that the other dispatchers are lost.
+/// Minimum and maximum pause, in milliseconds. The minimum is short, for a function that was only
+/// briefly busy. The maximum is short enough to take over if the other dispatchers fail.
 const MIN_MS: u64 = 10;
 const MAX_MS: u64 = 5_000;
 
-/// The rest of one function.
+/// The pause state of one function.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Rest {
-    /// End of the rest. `None`: events are wanted.
+    /// End of the pause. `None`: not paused.
     until: Option<MonotonicMs>,
-    /// Length of the last rest. Each event that has run since halves it.
+    /// Length of the last pause. Each event that has run since halves it.
     ms: u64,
 }
 
 impl Rest {
-    /// Begins a rest: an event could not run, and no other event runs. Events that were leased
+    /// Starts a pause: an event could not run, and no other event runs. Events that were leased
     /// together count once.
     pub(super) fn begin(&mut self, now: MonotonicMs) {
         if self.until.is_none() {
@@ -29,17 +30,17 @@ impl Rest {
         }
     }
 
-    /// Shortens the next rest, since an event has run.
+    /// Shortens the next pause, since an event has run.
     pub(super) fn shorten(&mut self) {
         self.ms /= 2;
     }
 
-    /// Ends the rest, if it is time.
+    /// Ends the pause if it has expired.
     pub(super) fn end(&mut self, now: MonotonicMs) {
         self.until = self.until.filter(|until| now < *until);
     }
 
-    /// Whether no events are wanted.
+    /// Whether leasing is paused.
     pub(super) fn is_on(self) -> bool {
         self.until.is_some()
     }
@@ -59,7 +60,8 @@ mod tests {
         }
     }
 
-    /// Leases an event that ends with `end`, if one is wanted. Returns whether it was.
+    /// Leases an event that ends with `end`, unless leasing is paused. Returns whether it was
+    /// leased.
     fn is_tried(limits: &mut AdaptiveLimits, end: AttemptEnd, at_ms: u64) -> bool {
         let (function, now) = (key(), MonotonicMs(at_ms));
         limits.sweep(now);
@@ -85,7 +87,7 @@ mod tests {
             !is_tried(&mut limits, Succeeded, 10_109),
             "no longer than so"
         );
-        // The other dispatchers are lost.
+        // The other dispatchers have failed.
         assert!((10_110..10_120).all(|at_ms| is_tried(&mut limits, Succeeded, at_ms)));
         assert!(is_tried(&mut limits, Throttled, 10_120));
         assert!(!is_tried(&mut limits, Throttled, 10_129));

@@ -1,9 +1,10 @@
-//! The decisions about an event before and after an attempt. Its dispatcher decides, and the log
-//! only keeps the decision. The retries of the synchronous path are in `crate::retry`.
+//! Retry decisions for an event, before and after an attempt. The dispatcher decides, and the log
+//! only stores the decision. Retries on the synchronous path are in `crate::retry`.
 //!
-//! Function errors are the function's own and are counted: 1 + `retries_max` attempts, a minute and
-//! two minutes apart. Throttles and system errors are retryable failures. The function did not
-//! cause them, so they are not counted, and only the event's age ends the retries.
+//! Function errors are caused by the function and are counted: 1 + `retries_max` attempts, one
+//! minute and then two minutes apart. Throttles and system errors are retryable failures. The
+//! function did not cause them, so they are not counted, and only the event's age limits the
+//! retries.
 
 use crate::attached::EventInvokeMembers;
 use crate::ids::UnixMs;
@@ -12,22 +13,22 @@ use crate::limits::{
 };
 use crate::messages::{End, Progress, Step};
 
-/// Leases that may be lost besides the attempts of an event. After a lost lease it is unknown
-/// whether the function ran. Without these leases, an event might end without ever having run. With
-/// more of them, an event that makes its dispatcher crash would crash many.
+/// How many leases an event may lose in addition to its attempts. After a lost lease it is unknown
+/// whether the function ran. Without this allowance, an event might fail without ever having run.
+/// With a larger one, an event that crashes its dispatcher would crash many.
 pub const LOST_LEASES_MAX: u32 = 3;
 
-/// The end of an attempt, or the reason why there was none.
+/// The outcome of an attempt, or the reason why there was none.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AttemptEnd {
-    /// The function answered.
+    /// The function succeeded.
     Succeeded,
     /// "errors returned by the function's code and errors returned by the function's runtime, such
     /// as timeouts".
     FunctionError,
     /// "throttling errors (429)".
     Throttled,
-    /// "system errors (500-series)": errors of Hearth, whether or not the function had begun.
+    /// "system errors (500-series)": Hearth's own errors, whether or not the function had started.
     SystemError,
     /// The function may not run at all. "When you set reserved concurrency to zero for an
     /// asynchronously invoked function, Lambda begins sending new events to the configured
@@ -41,7 +42,7 @@ pub enum AttemptEnd {
 }
 
 impl AttemptEnd {
-    /// Returns the name for operators.
+    /// Returns the name shown to operators.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Succeeded => "Succeeded",
@@ -55,12 +56,12 @@ impl AttemptEnd {
     }
 }
 
-/// The reason for the end of an event: `condition` of an invocation record.
+/// Why an event completed: the `condition` of an invocation record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Condition {
-    /// The function answered.
+    /// The function succeeded.
     Success,
-    /// The function failed as often as it may.
+    /// The function failed on every allowed attempt.
     RetriesExhausted,
     /// The event was too old, or would have been before its next attempt.
     EventAgeExceeded,
@@ -89,7 +90,7 @@ impl Condition {
     }
 }
 
-/// The decision about an event.
+/// What happens to an event next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Decision {
     /// The event goes back to the log and is due again.
@@ -99,20 +100,20 @@ pub enum Decision {
         /// Whether the attempt counts; the log counted it when it leased the event.
         burns_attempt: bool,
     },
-    /// The event ends, and the function's destinations for this end get a record.
+    /// The event completes, and a record is sent to the function's destinations for this outcome.
     Deliver {
-        /// Reason for the end.
+        /// Why the event completed.
         condition: Condition,
         /// Whether the attempt counts, as in `RetryAt`. `approximateInvokeCount` in records follows
         /// from it.
         burns_attempt: bool,
     },
-    /// The event ends without a record.
+    /// The event completes without a record.
     Drop,
 }
 
 impl Decision {
-    /// Returns the step of the event's message.
+    /// Returns the step to apply to the event's message.
     pub fn step(self) -> Step {
         match self {
             Self::RetryAt { at, burns_attempt } => Step::Return {
@@ -150,9 +151,9 @@ impl Decision {
 /// The retry settings of a function.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RetryRules {
-    /// Attempts after the first, of those that count.
+    /// The maximum number of counted attempts after the first.
     pub retries_max: u32,
-    /// Age at which an event is given up, milliseconds.
+    /// The age at which an event expires, in milliseconds.
     pub age_max_ms: u64,
     /// Wait before the first retry after a function error, milliseconds.
     pub base_delay_ms: u64,
@@ -160,7 +161,7 @@ pub struct RetryRules {
 
 impl RetryRules {
     /// The rules for a function that was not found. Its settings and destinations are unknown, so
-    /// neither age nor attempts end its events.
+    /// its events have no age or attempt limit.
     pub const UNKNOWN: Self = Self {
         retries_max: u32::MAX,
         age_max_ms: u64::MAX,
@@ -188,8 +189,8 @@ impl RetryRules {
     }
 }
 
-/// Decides about a leased event before it is dispatched. `None`: the event is to be tried. Its
-/// attempts are used up if too many dispatchers were lost without a known end of their attempts.
+/// Checks a leased event before it is dispatched. `None`: the event should be attempted. Its
+/// attempts are exhausted if too many dispatchers failed without reporting an outcome.
 pub fn before_attempt(progress: &Progress, rules: &RetryRules, now: UnixMs) -> Option<Decision> {
     let attempts_max = rules.retries_max.saturating_add(1 + LOST_LEASES_MAX);
     let condition = if progress.attempts > attempts_max {
@@ -202,7 +203,7 @@ pub fn before_attempt(progress: &Progress, rules: &RetryRules, now: UnixMs) -> O
     Some(deliver(condition, false))
 }
 
-/// Decides after an attempt. `jitter` is drawn evenly from all its values.
+/// Decides what happens after an attempt. `jitter` is uniformly distributed over its whole range.
 pub fn after_attempt(
     end: AttemptEnd,
     progress: &Progress,
@@ -223,7 +224,7 @@ pub fn after_attempt(
 }
 
 /// Decides after a function error. A retry that would come too late is not waited for. Recorded
-/// from AWS: it sends `EventAgeExceeded` with the answer of the last attempt as soon as that has
+/// from AWS: it sends `EventAgeExceeded` with the last attempt's response as soon as that has
 /// failed.
 fn after_function_error(progress: &Progress, rules: &RetryRules, now: UnixMs) -> Decision {
     if progress.attempts > rules.retries_max {
@@ -243,7 +244,7 @@ fn after_function_error(progress: &Progress, rules: &RetryRules, now: UnixMs) ->
 }
 
 /// Decides after a retryable failure. The wait is shortened to the deadline, and the event does not
-/// end early: the function did not fail, and may still have free capacity.
+/// fail early: the function did not fail, and may still have free capacity.
 fn after_retryable_failure(
     progress: &Progress,
     rules: &RetryRules,
@@ -263,9 +264,9 @@ fn after_retryable_failure(
     }
 }
 
-/// Returns the wait after a retryable failure with `retryable_failures` others before it,
-/// milliseconds. It begins at 1 s and doubles each time. It is spread evenly up to its double,
-/// which is 5 min at most. So events that were refused together do not come again together.
+/// Returns the delay in milliseconds after a retryable failure that follows `retryable_failures`
+/// others. It starts at 1 s and doubles each time. Jitter spreads it uniformly up to twice that
+/// value, at most 5 min, so that events rejected together are not retried together.
 fn backoff_ms(retryable_failures: u32, jitter: u16) -> u64 {
     let doubled = EVENT_BACKOFF_MIN_MS << retryable_failures.min(20);
     let least = doubled.min(EVENT_BACKOFF_MAX_MS / 2);

@@ -1,4 +1,4 @@
-//! Tests of the rules, as tables, and of properties of all events.
+//! Table-driven tests of the retry rules, and property tests over all events.
 
 use proptest::prelude::*;
 
@@ -146,7 +146,7 @@ fn an_event_is_dropped_only_if_its_function_is_deleted() {
     assert_eq!(after(AttemptEnd::FunctionDeleted), Decision::Drop);
 }
 
-/// The event's dispatcher was lost before the function ran.
+/// The event's dispatcher failed before the function ran.
 #[test]
 fn an_event_without_retries_runs_though_its_first_lease_was_lost() {
     let (again, rules) = (progress(2, 0), rules(0, 60_000));
@@ -185,7 +185,7 @@ fn any_end() -> impl Strategy<Value = AttemptEnd> {
 }
 
 proptest! {
-    /// For all numbers, nothing overflows. A retry is later than now and never after the deadline.
+    /// No input causes an overflow. A retry is later than now and never after the deadline.
     #[test]
     fn a_retry_lies_between_now_and_the_deadline(
         end in any_end(),
@@ -202,8 +202,9 @@ proptest! {
         }
     }
 
-    /// The function is throttled and fails in any order, and dispatchers are lost. The event runs 1
-    /// + retries times at most, and once more for a few of the lost dispatchers. Every event ends.
+    /// The function is throttled and fails in any order, and dispatchers crash. The event runs 1 +
+    /// retries times at most, and once more for a few of the crashed dispatchers. Every event
+    /// completes.
     #[test]
     fn an_event_ends_within_its_age_and_its_attempts(
         ends in prop::collection::vec(prop::option::weighted(0.8, any_end()), 1..50),

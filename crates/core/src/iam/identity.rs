@@ -1,6 +1,6 @@
 //! The claims in the identity token of a function. They are those of OpenID Connect Core, section
 //! 2, and those that AWS puts into the tokens of its own STS. Some flat claims are for the many
-//! services that can compare no others. The nodes sign the tokens. Source:
+//! services that cannot match nested ones. The nodes sign the tokens. Source:
 //! <https://docs.aws.amazon.com/IAM/latest/UserGuide/id_roles_providers_outbound_token_claims.html>
 
 use serde::Serialize;
@@ -9,13 +9,13 @@ use super::IamEntity;
 use crate::ids::{AccountId, UnixMs};
 use crate::name::{FunctionName, function_arn};
 
-/// The default audience of a token. Pods name the same one to AWS.
+/// The default audience of a token. Pods use the same one with AWS.
 pub const DEFAULT_AUDIENCE: &str = "sts.amazonaws.com";
 
 /// The parameters of a token that all functions of a cluster share.
 #[derive(Clone, Copy, Debug)]
 pub struct TokenParameters<'a> {
-    /// Address of the cluster, where outside services find its keys.
+    /// The cluster's URL, where external services find its keys.
     pub issuer: &'a str,
     /// The audiences of the token.
     pub audiences: &'a [String],
@@ -90,9 +90,9 @@ impl Claims {
     }
 }
 
-/// Returns the mistake in an issuer, if any. The issuer is "a case-sensitive URL using the https
-/// scheme that contains scheme, host, and optionally, port number and path components and no query
-/// or fragment components". HTTP is allowed: the address may be that of a proxy, or be used by no
+/// Returns what is wrong with an issuer, if any. The issuer is "a case-sensitive URL using the
+/// https scheme that contains scheme, host, and optionally, port number and path components and no
+/// query or fragment components". HTTP is allowed: the URL may be that of a proxy, or be used by no
 /// other service.
 pub fn issuer_mistake(issuer: &str) -> Option<&'static str> {
     let rest = issuer.strip_prefix("https://");
@@ -106,7 +106,7 @@ pub fn issuer_mistake(issuer: &str) -> Option<&'static str> {
     if !rest.chars().all(is_plain) {
         return Some("must be an address without query, fragment and spaces");
     }
-    // Some services compare the issuer with a final slash, and some without.
+    // Some services compare the issuer with a trailing slash, and some without.
     rest.ends_with('/').then_some("must not end with a slash")
 }
 

@@ -1,5 +1,5 @@
-//! Policies of AWS that functions' roles use. Their documents are AWS's own, as far as they can
-//! matter here. AWS's names stay for services that a function calls elsewhere.
+//! AWS managed policies that function roles use. The documents are AWS's own, as far as they are
+//! relevant here. AWS's names are retained for services that a function calls outside Hearth.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use super::{IamEntity, IamKind, PolicyVersion, unique_id};
 use crate::ids::UnixMs;
 
 const PREFIX: &str = "arn:aws:iam::aws:policy/";
-/// Time at which AWS made the first of these policies: 2015-02-06.
+/// Time at which AWS created the first of these policies: 2015-02-06.
 const CREATED: UnixMs = UnixMs(1_423_180_800_000);
 
 /// Returns the document of an AWS managed policy. `None`: the policy is not known here.
@@ -29,7 +29,7 @@ pub fn aws_policy(arn: &str) -> Option<IamEntity> {
         document: document.to_owned(),
         created: CREATED,
     };
-    // FNV-1a makes an id that is the same everywhere. No two of the ids are alike.
+    // FNV-1a produces an id that is the same everywhere. No two of the ids collide.
     let hash = arn.bytes().fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
         (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
     });
@@ -227,7 +227,7 @@ mod tests {
         assert_eq!(aws_managed("arn:aws:iam::aws:policy/Nothing"), None);
     }
 
-    /// No function can be made without a role, and `aws logs tail` filters events.
+    /// No function can be created without a role, and `aws logs tail` filters events.
     #[test]
     fn policies_about_functions_let_roles_be_given_and_logs_be_read() {
         let may = |name: &str, action: &str, resource: &str| {

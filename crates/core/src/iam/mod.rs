@@ -1,7 +1,7 @@
 //! The entities of IAM in an account: roles, users, groups and policies. This module has their
-//! data. `names` has their ARNs and ids, and `managed` the policies of AWS.
-//! `identity` has the claims about a function's role for outside services. `session` has the
-//! attributes of a role's session. The meaning of a policy is in `policy`.
+//! data. `names` has their ARNs and ids, and `managed` the AWS managed policies. `identity` has the
+//! claims about a function's role for external services. `session` has the attributes of a role's
+//! session. Policy evaluation is in `policy`.
 
 mod identity;
 mod managed;
@@ -33,7 +33,7 @@ pub enum IamKey {
     User(String),
     /// A group.
     Group(String),
-    /// A policy that the account made.
+    /// A customer managed policy.
     Policy(String),
 }
 
@@ -50,7 +50,7 @@ impl IamKey {
         format!("{}/{}", self.kind(), self.name().to_lowercase())
     }
 
-    /// Returns the word for the kind, as in ARNs and texts.
+    /// Returns the kind's name, as used in ARNs and messages.
     pub fn kind(&self) -> &'static str {
         match self {
             Self::Role(_) => "role",
@@ -61,7 +61,7 @@ impl IamKey {
     }
 }
 
-/// An entity of IAM.
+/// An IAM entity.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IamEntity {
     /// Name of the entity, as it was given.
@@ -78,7 +78,7 @@ pub struct IamEntity {
     /// Tags.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub tags: BTreeMap<String, String>,
-    /// Data of the entity's kind.
+    /// Kind-specific data.
     pub kind: IamKind,
 }
 
@@ -89,9 +89,9 @@ pub enum IamKind {
     Role {
         /// The trust policy.
         trust: String,
-        /// Longest session, seconds.
+        /// The maximum session duration, in seconds.
         max_session_s: u32,
-        /// Rights of the role.
+        /// The role's permissions.
         rights: Rights,
     },
     /// A user.
@@ -100,12 +100,12 @@ pub enum IamKind {
         groups: BTreeSet<String>,
         /// Access keys of the user, by id.
         keys: BTreeMap<String, AccessKey>,
-        /// Rights of the user.
+        /// The user's permissions.
         rights: Rights,
     },
     /// A group.
     Group {
-        /// Rights of the group's users.
+        /// The permissions of the group's users.
         rights: Rights,
     },
     /// A policy.
@@ -119,7 +119,7 @@ pub enum IamKind {
     },
 }
 
-/// The rights of an identity.
+/// An identity's permissions.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Rights {
     /// Inline policies, by name.
@@ -128,7 +128,7 @@ pub struct Rights {
     /// ARNs of the attached policies.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub attached: BTreeSet<String>,
-    /// ARN of the permissions boundary, which bounds the rights.
+    /// ARN of the permissions boundary, which caps the permissions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub boundary: Option<String>,
 }
@@ -180,7 +180,7 @@ impl IamEntity {
         )
     }
 
-    /// Returns the rights of an identity. `None`: the entity is a policy.
+    /// Returns the permissions of an identity. `None`: the entity is a policy.
     pub fn rights(&self) -> Option<&Rights> {
         match &self.kind {
             IamKind::Role { rights, .. }
@@ -190,7 +190,7 @@ impl IamEntity {
         }
     }
 
-    /// Returns the rights of an identity, to change them.
+    /// Returns an identity's permissions, mutably.
     pub fn rights_mut(&mut self) -> Option<&mut Rights> {
         match &mut self.kind {
             IamKind::Role { rights, .. }
@@ -200,7 +200,7 @@ impl IamEntity {
         }
     }
 
-    /// Returns the default version of a policy. `None`: the entity is no policy.
+    /// Returns the default version of a policy. `None`: the entity is not a policy.
     pub fn document(&self) -> Option<&PolicyVersion> {
         match &self.kind {
             IamKind::Policy {

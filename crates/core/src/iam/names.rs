@@ -9,7 +9,7 @@ use crate::ids::AccountId;
 const ID_LENGTH: u32 = 17;
 const ID_DIGITS: &[u8; 32] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZ234567";
 
-/// Returns an id that is made from a UUID: a prefix for the kind, and 17 letters and digits.
+/// Returns an id derived from a UUID: a prefix for the kind, and 17 letters and digits.
 pub fn unique_id(prefix: &str, uuid: &str) -> String {
     let digits = uuid.chars().filter_map(|c| c.to_digit(16));
     let bits = digits.fold(0_u128, |bits, digit| bits << 4 | u128::from(digit));
@@ -33,8 +33,9 @@ pub fn id_prefix(key: &IamKey) -> &'static str {
     }
 }
 
-/// Returns the policy of this account that an ARN names. `None`: the policy is of another account
-/// or of AWS, or the text is no such ARN. The caller compares the path with the policy's own.
+/// Returns the policy of this account that an ARN names. `None`: the policy belongs to another
+/// account or to AWS, or the text is not a policy ARN. The caller compares the path with the
+/// policy's own.
 pub fn policy_named(account: &AccountId, arn: &str) -> Option<IamKey> {
     let rest = arn.strip_prefix("arn:aws:iam::")?;
     let rest = rest.strip_prefix(account.as_str())?;

@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::{Error, ErrorCode, Result};
 
-/// Size of a session's tags at most, bytes. The limit is Hearth's own: the session's token is a
-/// header of each of its requests.
+/// The maximum size of a session's tags, in bytes. The limit is Hearth's own: the session's token
+/// is a header of each of its requests.
 const TAGS_MAX_BYTES: usize = 8 * 1_024;
 
 /// A tag of a session.
@@ -69,8 +69,8 @@ impl SessionAttributes {
         Ok(asked)
     }
 
-    /// Returns the attributes of a session that is requested with this one. It keeps the transitive
-    /// tags and the source identity, and the request can change neither.
+    /// Returns the attributes of a session chained from this one. It inherits the transitive tags
+    /// and the source identity, and the request can change neither.
     pub fn handed_on(&self, asked: Self) -> Result<Self> {
         let kept = self.tags.iter().filter(|(_, tag)| tag.is_transitive);
         let mut next = asked;
@@ -116,7 +116,7 @@ impl SessionAttributes {
         own.chain(others.map(|(key, value)| (key.as_str(), value.as_str())))
     }
 
-    /// Returns the part of the room for tags that the tags take, percent.
+    /// Returns the percentage of the tag size limit that the tags use.
     pub fn packed_percent(&self) -> usize {
         let tags = self.tags.iter();
         let bytes: usize = tags.map(|(key, tag)| key.len() + tag.value.len()).sum();

@@ -32,7 +32,7 @@ const PLAIN: [&str; 2] = [
     "application/vnd.docker.image.rootfs.diff.tar",
 ];
 
-/// The reasons to refuse a manifest or configuration file.
+/// Reasons for rejecting a manifest or configuration file.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ManifestError {
     /// The document is not valid for its kind.
@@ -40,7 +40,7 @@ pub enum ManifestError {
     Unreadable {
         /// The kind of document: `the manifest` or `the configuration`.
         what: &'static str,
-        /// The fault.
+        /// What is wrong with it.
         reason: String,
     },
     /// The kind of manifest, configuration or layer is not understood.
@@ -89,7 +89,7 @@ pub struct Manifest {
     pub layers: Vec<Layer>,
 }
 
-/// A registry's answer to a reference.
+/// What a registry returns for a reference.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Document {
     /// Images for several platforms.
@@ -102,7 +102,7 @@ pub enum Document {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Index(Vec<WireDescriptor>);
 
-/// The members of an image's configuration file that functions need.
+/// The fields of an image's configuration file that functions need.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ImageFile {
     /// `ENTRYPOINT`.
@@ -186,8 +186,8 @@ fn unreadable(what: &'static str, reason: impl Into<String>) -> ManifestError {
     ManifestError::Unreadable { what, reason }
 }
 
-/// Reads a registry's answer to a reference. The `Content-Type` is ignored, since no digest covers
-/// it.
+/// Parses a registry's response for a reference. The `Content-Type` is ignored, since no digest
+/// covers it.
 pub fn read(bytes: &[u8]) -> Result<Document, ManifestError> {
     let wire: WireDocument =
         crate::json::from_slice(bytes).map_err(|error| unreadable(MANIFEST, error.to_string()))?;
@@ -282,7 +282,7 @@ fn shown(platform: &WirePlatform) -> String {
     format!("{}/{}", platform.os, platform.architecture)
 }
 
-/// Returns a text of at most a few platforms, as a hostile index may have thousands.
+/// Formats at most a few platforms, as a hostile index may have thousands.
 fn listed(mut platforms: Vec<String>) -> String {
     const SHOWN: usize = 8;
     platforms.retain(|platform| platform != "unknown/unknown");

@@ -1,4 +1,4 @@
-//! Tests of the rules of `manifest`, with manifests of builders and of attackers.
+//! Tests of the rules of `manifest`, with manifests from real build tools and malicious ones.
 
 use serde_json::{Value, json};
 

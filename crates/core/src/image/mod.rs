@@ -1,14 +1,14 @@
 //! Container images: references, the choice of the manifest, and the process to run. Requests to
 //! registries and unpacking are in other crates.
 
-/// AWS's refusal of an image for a function that uses archives.
+/// AWS's error message for an image sent to a function that uses archives.
 pub const IMAGE_FOR_ZIP: &str =
     "Please don't provide ImageUri when updating a function with packageType Zip.";
-/// AWS's refusal of an archive for a function that uses images.
+/// AWS's error message for an archive sent to a function that uses images.
 pub const ZIP_FOR_IMAGE: &str =
     "Please provide ImageUri when updating a function with packageType Image.";
 
-/// AWS's refusal of members that only functions with archives have.
+/// AWS's error message for fields that only functions with archives have.
 pub const NOT_FOR_IMAGES: &str = "Please don't provide Handler or Runtime or Layer when the intended function PackageType is Image.";
 
 pub mod manifest;

@@ -6,11 +6,11 @@ use serde::{Deserialize, Serialize};
 use super::manifest::ImageFile;
 use crate::function::FunctionConfig;
 
-/// Name of the configuration's member that keeps [`Overrides`].
+/// Name of the configuration field that stores [`Overrides`].
 pub const IMAGE_CONFIG: &str = "ImageConfig";
 
 /// `ImageConfig` of the Lambda API: "values that override the container image Dockerfile settings".
-/// Absent and empty members override nothing.
+/// Absent and empty fields override nothing.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Overrides {
@@ -35,7 +35,7 @@ pub struct Process {
 }
 
 impl Overrides {
-    /// Returns the overrides of a configuration. They were checked when the request came, so
+    /// Returns the overrides of a configuration. They were validated when the request arrived, so
     /// unreadable ones count as absent.
     pub fn of(config: &FunctionConfig) -> Self {
         let text = config.kept.get(IMAGE_CONFIG);

@@ -1,5 +1,5 @@
 //! References to images: `host[:port]/repository[:tag][@sha256:digest]`. There is no default host.
-//! A name without a host is refused, so that it is never sent to a registry that the user did not
+//! A name without a host is rejected, so that it is never sent to a registry that the user did not
 //! choose.
 
 use std::fmt;
@@ -7,8 +7,8 @@ use std::str::FromStr;
 
 use crate::ids::Digest;
 
-/// Longest reference, bytes. The limit is ours: it has room for the longest host, repository, tag
-/// and digest.
+/// Longest reference, bytes. The limit is ours: it fits the longest host, repository, tag and
+/// digest.
 const REFERENCE_MAX_BYTES: usize = 1_024;
 /// Longest repository, bytes. Source: the limit of Docker's reference grammar.
 const REPOSITORY_MAX_BYTES: usize = 255;
@@ -32,7 +32,7 @@ pub struct Reference {
     pub digest: Option<Digest>,
 }
 
-/// The faults of a reference.
+/// Why a reference is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReferenceError {
     /// The reference is longer than 1,024 bytes.
@@ -53,7 +53,7 @@ pub enum ReferenceError {
 }
 
 impl Reference {
-    /// Returns the part that a registry is asked for: the digest if there is one, else the tag.
+    /// Returns what to request from the registry: the digest if there is one, otherwise the tag.
     pub fn wanted(&self) -> String {
         match (&self.digest, &self.tag) {
             (Some(digest), _) => format!("sha256:{digest}"),

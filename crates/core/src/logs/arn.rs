@@ -13,7 +13,7 @@ use crate::ids::AccountId;
 const IDENTIFIER_PATTERN: &str = r"[\w#+=/:,.@-]*";
 const IDENTIFIER_MAX: usize = 2_048;
 
-/// The faults of a group in a request.
+/// Why a request's log group is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum GroupError {
     /// A name or identifier is not valid.
@@ -56,7 +56,7 @@ pub struct LogArn {
 }
 
 impl LogArn {
-    /// Makes the ARN of a group.
+    /// Builds the ARN of a group.
     pub fn group(region: impl Into<String>, account: AccountId, group: GroupName) -> Self {
         Self {
             region: region.into(),
@@ -66,7 +66,7 @@ impl LogArn {
         }
     }
 
-    /// Makes the ARN of a stream of the same group.
+    /// Builds the ARN of a stream of the same group.
     #[must_use]
     pub fn with_stream(mut self, stream: StreamName) -> Self {
         self.stream = Some(stream);
@@ -103,7 +103,7 @@ impl fmt::Display for LogArn {
     }
 }
 
-/// Reads both forms of a group's ARN, and the ARN of a stream.
+/// Parses both forms of a group's ARN, and the ARN of a stream.
 impl FromStr for LogArn {
     type Err = GroupError;
     fn from_str(text: &str) -> Result<Self, GroupError> {
@@ -163,7 +163,7 @@ impl FromStr for GroupIdentifier {
 }
 
 impl GroupIdentifier {
-    /// Returns the group's name, if the group is of this region and account.
+    /// Returns the group's name, if the group belongs to this region and account.
     pub fn within(self, region: &str, account: &AccountId) -> Result<GroupName, GroupError> {
         match self {
             Self::Name(name) => Ok(name),

@@ -27,14 +27,14 @@ impl LogFormat {
     }
 }
 
-/// The logging configuration of a function. Absent members have AWS's defaults: text, and with JSON
-/// all records from INFO on.
+/// The logging configuration of a function. Absent fields have AWS's defaults: text, and with JSON
+/// all records at INFO and above.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LoggingConfig {
     /// The format: text or JSON.
     pub format: LogFormat,
     /// The lowest level of the function's own lines (`ApplicationLogLevel`). The runtime's client
-    /// leaves out lower ones, and the platform does so for printed lines. With JSON only.
+    /// drops lower ones, and the platform does so for printed lines. With JSON only.
     pub application_level: Option<ApplicationLevel>,
     /// The lowest level of the platform's records (`SystemLogLevel`). With JSON only.
     pub system_level: SystemLevel,
@@ -53,7 +53,7 @@ struct Kept {
 }
 
 impl LoggingConfig {
-    /// Returns the logging configuration of a function. An unreadable member counts as absent, so
+    /// Returns the logging configuration of a function. An unreadable field counts as absent, so
     /// that the function still runs.
     pub fn of(config: &FunctionConfig) -> Self {
         let kept = config.kept.get("LoggingConfig");

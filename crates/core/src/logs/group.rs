@@ -1,7 +1,7 @@
-//! The facts about a log group that the controllers agree on: its creation, its retention, its tags
-//! and its deletion. The events are on the workers that run the functions. A group that no request
-//! made exists as long as it has events: "When a function is first invoked, Lambda creates the log
-//! group if it does not exist."
+//! The log group metadata that the controllers replicate: its creation, its retention, its tags and
+//! its deletion. The events are on the workers that run the functions. A group that was never
+//! explicitly created exists as long as it has events: "When a function is first invoked, Lambda
+//! creates the log group if it does not exist."
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,23 +13,23 @@ use crate::error::{Error, ErrorCode, Result};
 use crate::ids::UnixMs;
 use crate::store::Stored;
 
-/// The highest number of agreed groups of an account, deleted ones included. AWS has 1,000,000. The
+/// The maximum number of stored groups in an account, deleted ones included. AWS has 1,000,000. The
 /// limit is ours, since every controller keeps all groups in memory.
 pub const GROUPS_MAX: u32 = 10_000;
-/// The time after which the deletion of a group is forgotten. A worker that was away for longer
-/// shows its old events again.
+/// The time after which the record of a group's deletion is dropped. A worker that was offline for
+/// longer shows its old events again.
 const DELETED_KEPT_MS: u64 = 30 * DAY_MS;
-/// The highest number of deleted streams of a group that may have old events at workers. The limit
+/// The maximum number of deleted streams of a group that may have old events on workers. The limit
 /// is ours.
 const DELETED_STREAMS_MAX: usize = 1_000;
 
-/// A group that was made, changed or deleted.
+/// A group that was created, changed or deleted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogGroup {
     /// The group's name.
     pub name: GroupName,
-    /// The time when the group was made, or changed for the first time. `None`: the group was
-    /// deleted, and not made again since.
+    /// The time when the group was created, or changed for the first time. `None`: the group was
+    /// deleted, and not recreated since.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub created: Option<UnixMs>,
     /// The retention of the events; `None` keeps them for ever.
@@ -53,7 +53,7 @@ impl Stored for LogGroup {
 /// A change of a group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LogGroupChange {
-    /// Makes the group.
+    /// Creates the group.
     Create {
         /// The group's tags.
         tags: BTreeMap<String, String>,
@@ -101,8 +101,8 @@ fn absent() -> Error {
 }
 
 impl LogGroup {
-    /// Returns the group after a change. `known` is the agreed group before the change.
-    /// `has_events` says whether a group that is not agreed on has events.
+    /// Returns the group after a change. `known` is the stored group before the change.
+    /// `has_events` says whether a group that is not stored has events.
     ///
     /// # Errors
     /// AWS's errors: the group exists already, the group does not exist, or the name is reserved.
@@ -159,7 +159,7 @@ impl LogGroup {
                     created: None,
                     retention: None,
                     tags: BTreeMap::new(),
-                    // A clock that went back must not bring deleted events back.
+                    // A clock that jumped backwards must not bring deleted events back.
                     deleted: group.deleted.max(Some(at)),
                     deleted_streams: BTreeMap::new(),
                 }
@@ -168,7 +168,7 @@ impl LogGroup {
         Ok(group)
     }
 
-    /// Whether the controllers can forget the group.
+    /// Whether the controllers can drop the group's record.
     pub fn is_forgotten(&self, now: UnixMs) -> bool {
         let is_old = |at: UnixMs| now.0.saturating_sub(at.0) > DELETED_KEPT_MS;
         self.created.is_none() && self.deleted.is_none_or(is_old)
@@ -256,7 +256,7 @@ mod tests {
             (again.created, again.deleted),
             (Some(UnixMs(11)), Some(UnixMs(9)))
         );
-        // Events that came since make the group exist again, without a request.
+        // Events that arrived since then recreate the group implicitly.
         let back = change(Some(&deleted), &LogGroupChange::Delete, true, 8).unwrap();
         assert_eq!(back.deleted, Some(UnixMs(9)));
     }

@@ -1,4 +1,4 @@
-//! The severity of a printed line, in a log of the format JSON.
+//! The severity of a printed line in a JSON-format log.
 
 use serde::Deserialize;
 
@@ -9,7 +9,7 @@ use serde::Deserialize;
 pub enum SystemLevel {
     /// All records.
     Debug,
-    /// Records that matter in operation.
+    /// Records of normal operation.
     #[default]
     Info,
     /// Records of failures.
@@ -35,7 +35,7 @@ pub enum ApplicationLevel {
     Fatal,
 }
 
-/// The member of a line that has its level.
+/// The field of a log line that holds its level.
 #[derive(Deserialize)]
 struct Leveled<'a> {
     #[serde(borrow)]
@@ -43,7 +43,7 @@ struct Leveled<'a> {
 }
 
 impl ApplicationLevel {
-    /// Returns the level of a name, in upper or lower case.
+    /// Parses a level name, in upper or lower case.
     pub fn named(name: &str) -> Option<Self> {
         let all = [
             ("TRACE", Self::Trace),

@@ -3,10 +3,10 @@
 //!
 //! - [`pattern`]: filter patterns.
 //! - [`name`] and [`arn`]: the names of groups and streams.
-//! - [`group`]: the agreed facts about a group.
+//! - [`group`]: replicated group metadata.
 //! - [`config`]: the logging configuration of a function.
-//! - [`select`]: the streams of a request.
-//! - [`retention`]: the time for which lines are kept.
+//! - [`select`]: the streams that a request selects.
+//! - [`retention`]: how long lines are retained.
 //! - [`page`]: pages of results and their tokens.
 //! - [`tail`]: Live Tail.
 //!

@@ -1,4 +1,4 @@
-//! The names of log groups and log streams, and the names that Lambda gives its own.
+//! The names of log groups and log streams, and the names that Lambda generates.
 
 use std::fmt;
 use std::str::FromStr;
@@ -20,7 +20,7 @@ pub const NAME_MAX: usize = 512;
 const GROUP_PATTERN: &str = r"[\.\-_/#A-Za-z0-9]+";
 /// `LogStreamName` of the service model.
 const STREAM_PATTERN: &str = "[^:*]*";
-/// The prefix of the name of a function's own group.
+/// The name prefix of a function's default group.
 const FUNCTION_GROUP: &str = "/aws/lambda/";
 
 /// Name of a log group: "Log group names consist of the following characters: a-z, A-Z, 0-9, '_'
@@ -66,12 +66,13 @@ impl GroupName {
         Self(format!("{FUNCTION_GROUP}{name}").into())
     }
 
-    /// Returns the group that a function writes to: the group of its `LoggingConfig`, or its own.
+    /// Returns the group that a function writes to: the group of its `LoggingConfig`, or its
+    /// default group.
     pub fn written_by(name: &FunctionName, configured: Option<&str>) -> Result<Self, Violation> {
         configured.map_or_else(|| Ok(Self::of_function(name)), str::parse)
     }
 
-    /// Refuses a reserved name for a new group: "Log group names can't start with the string aws/".
+    /// Rejects a reserved name for a new group: "Log group names can't start with the string aws/".
     pub fn check_new(&self) -> Result<(), ReservedGroupError> {
         let start = self.0.get(..4).unwrap_or_default();
         if start.eq_ignore_ascii_case("aws/") {
@@ -123,26 +124,26 @@ macro_rules! text {
 }
 text!(GroupName, StreamName);
 
-/// The parts of the name of a sandbox's stream.
+/// The components of a sandbox's log stream name.
 #[derive(Clone, Copy, Debug)]
 pub struct SandboxFacts<'a> {
-    /// The time when the sandbox was made. The stream's name has this day for ever.
+    /// When the sandbox was created. The stream name keeps this date permanently.
     pub born: UnixMs,
     /// The function's unqualified name.
     pub function: &'a FunctionName,
     /// The function's version: `$LATEST` or a number.
     pub version: &'a Version,
-    /// The sandbox's own 32 hexadecimal digits.
+    /// The sandbox's unique id, 32 hexadecimal digits.
     pub instance: &'a str,
 }
 
 impl SandboxFacts<'_> {
     /// Returns the name of the sandbox's stream in a group: `YYYY/MM/DD/[version]instance` in the
-    /// function's own group. In another group the name has the function's name as well: "The log
-    /// stream naming format for custom log groups follows this convention:
+    /// function's default group. In another group the name has the function's name as well: "The
+    /// log stream naming format for custom log groups follows this convention:
     /// `YYYY/MM/DD/<function_name>[<function_version>][<execution_environment_GUID>]`"
     /// (<https://docs.aws.amazon.com/lambda/latest/dg/monitoring-cloudwatchlogs-loggroups.html>).
-    /// The real names have no brackets about the last part.
+    /// The real names have no brackets around the last part.
     pub fn stream_in(&self, group: &GroupName) -> Result<StreamName, Violation> {
         let Self {
             born,

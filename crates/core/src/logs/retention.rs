@@ -32,9 +32,9 @@ impl RetentionDays {
         UnixMs(now.0.saturating_sub(u64::from(self.0) * DAY_MS))
     }
 
-    /// Whether an event of a time has expired: "configure the number of days for which to retain
-    /// log events". AWS deletes such events some time later, and may still show them. A store of
-    /// this project may do the same.
+    /// Whether an event with this timestamp has expired: "configure the number of days for which to
+    /// retain log events". AWS deletes such events some time later, and may still show them.
+    /// Hearth's stores may do the same.
     pub fn is_expired(self, timestamp_ms: u64, now: UnixMs) -> bool {
         timestamp_ms < self.horizon(now).0
     }

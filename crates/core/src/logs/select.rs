@@ -6,11 +6,11 @@ use super::name::StreamName;
 use super::violation::Violation;
 use crate::error::{Error, ErrorCode};
 
-/// The highest number of names or prefixes in a request: `InputLogStreamNames` of the service
+/// The maximum number of names or prefixes in a request: `InputLogStreamNames` of the service
 /// model.
 pub const STREAMS_MAX: usize = 100;
 
-/// The faults of the streams in a request.
+/// Why a request's stream selection is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum StreamsError {
     /// A name is not valid, or there are too many.
@@ -47,13 +47,13 @@ pub enum Streams {
 }
 
 impl Streams {
-    /// Reads the members of FilterLogEvents. An empty list counts as absent.
+    /// Parses the fields of FilterLogEvents. An empty list counts as absent.
     pub fn of_filter(names: &[&str], prefix: Option<&str>) -> Result<Self, StreamsError> {
         let prefixes: Vec<&str> = prefix.into_iter().collect();
         Self::read(names, &prefixes, "logStreamNamePrefix")
     }
 
-    /// Reads the members of StartLiveTail.
+    /// Parses the fields of StartLiveTail.
     pub(super) fn of_tail(
         names: &[&str],
         prefixes: &[&str],
@@ -95,7 +95,7 @@ impl Streams {
         }
     }
 
-    /// Whether the selection has a stream.
+    /// Whether the selection includes a stream.
     pub fn includes(&self, stream: &StreamName) -> bool {
         match self {
             Self::All => true,

@@ -14,14 +14,14 @@ pub const TAIL_PERIOD_MS: u64 = 1_000;
 /// "The array of log events contained in a LiveTailSessionUpdate can include as many as 500 log
 /// events."
 pub const TAIL_UPDATE_MAX_EVENTS: usize = 500;
-/// The highest number of events of one second that are kept. "CloudWatch Logs buffers up to 10
+/// The maximum number of events buffered per second. "CloudWatch Logs buffers up to 10
 /// LiveTailSessionUpdate events or 5000 log events, after which it starts dropping the oldest
 /// events."
 pub const TAIL_BUFFER_EVENTS: usize = 5_000;
 /// "Live Tail sessions time out after three hours."
 pub const TAIL_SESSION_MS: u64 = 3 * 3_600_000;
 
-/// The reasons to refuse a tail.
+/// Reasons for rejecting a Live Tail request.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TailError {
     /// There are no groups, or too many.
@@ -55,7 +55,7 @@ pub struct TailScope {
 }
 
 impl TailScope {
-    /// Reads the members of StartLiveTail.
+    /// Parses the fields of StartLiveTail.
     pub fn new(
         identifiers: &[&str],
         names: &[&str],
@@ -78,9 +78,10 @@ impl TailScope {
     }
 }
 
-/// Returns the places of the events of one second that are shown, in order and evenly spread. "If
-/// the number of log events matching the request exceeds 500 per second, the log events are sampled
-/// down to 500 log events". The events were sampled if `matched > TAIL_UPDATE_MAX_EVENTS`.
+/// Returns the indices of the events to show out of one second's events, in order and evenly
+/// spread. "If the number of log events matching the request exceeds 500 per second, the log events
+/// are sampled down to 500 log events". The events were sampled if `matched >
+/// TAIL_UPDATE_MAX_EVENTS`.
 pub fn sample(matched: usize) -> impl Iterator<Item = usize> {
     let shown = matched.min(TAIL_UPDATE_MAX_EVENTS);
     // The remainder is computed first, so that nothing overflows.

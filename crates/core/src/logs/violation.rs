@@ -1,14 +1,14 @@
-//! The fault of a request's member that breaks the service model, in AWS's words.
+//! Errors for request fields that violate the service model, with AWS's messages.
 
 use crate::error::{Error, ErrorCode};
 
-/// One member and the constraint that it breaks.
+/// One field and the constraint that it violates.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "1 validation error detected: Value '{value}' at '{member}' failed to satisfy constraint: {constraint}"
 )]
 pub struct Violation {
-    /// The member's name in the service model.
+    /// The field's name in the service model.
     pub member: &'static str,
     /// The value in the request.
     pub value: String,
@@ -17,7 +17,7 @@ pub struct Violation {
 }
 
 impl Violation {
-    /// Returns the fault of a list or text that is too short.
+    /// Returns the error for a list or text that is too short.
     pub(super) fn too_short(member: &'static str, value: impl Into<String>, min: usize) -> Self {
         Self {
             member,
@@ -26,7 +26,7 @@ impl Violation {
         }
     }
 
-    /// Returns the fault of a list or text that is too long.
+    /// Returns the error for a list or text that is too long.
     pub(super) fn too_long(member: &'static str, value: impl Into<String>, max: usize) -> Self {
         Self {
             member,
@@ -35,7 +35,7 @@ impl Violation {
         }
     }
 
-    /// Returns the fault of a text with characters that are not allowed.
+    /// Returns the error for a text with characters that are not allowed.
     pub(super) fn pattern(member: &'static str, value: impl Into<String>, pattern: &str) -> Self {
         Self {
             member,
@@ -44,7 +44,7 @@ impl Violation {
         }
     }
 
-    /// Refuses a text that is too short, is too long, or has characters that are not allowed.
+    /// Rejects a text that is too short, is too long, or has characters that are not allowed.
     /// Lengths are in characters.
     pub(super) fn check_text(
         member: &'static str,
@@ -56,7 +56,7 @@ impl Violation {
         if value.is_empty() {
             return Err(Self::too_short(member, value, 1));
         }
-        // A text of this many bytes has at least a fourth as many characters.
+        // A text of this many bytes has at least a quarter as many characters.
         if value.len() / 4 > max || value.chars().count() > max {
             return Err(Self::too_long(member, value, max));
         }
@@ -66,7 +66,7 @@ impl Violation {
         Ok(())
     }
 
-    /// Refuses a number outside the bounds.
+    /// Rejects a number outside the bounds.
     pub(super) fn check_range(
         member: &'static str,
         value: i64,

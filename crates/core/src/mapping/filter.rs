@@ -1,5 +1,5 @@
-//! The filters of a mapping. `crate::pattern` has the language of their patterns.
-//! Source: <https://docs.aws.amazon.com/lambda/latest/dg/invocation-eventfiltering.html>.
+//! The filters of a mapping. `crate::pattern` implements their pattern language. Source:
+//! <https://docs.aws.amazon.com/lambda/latest/dg/invocation-eventfiltering.html>.
 
 use serde_json::Value;
 
@@ -12,7 +12,7 @@ use crate::pattern::{Event, Pattern};
 pub struct Filters(Vec<Option<Pattern>>);
 
 impl Filters {
-    /// Returns the filters in a mapping's members. Without filters, every event passes.
+    /// Returns the filters in a mapping's fields. Without filters, every event passes.
     pub fn of(members: &Members) -> Self {
         let criteria: Value = members.get("FilterCriteria").unwrap_or_default();
         let filters = criteria["Filters"].as_array().into_iter().flatten();
@@ -30,8 +30,8 @@ impl Filters {
         self.0.len()
     }
 
-    /// Whether all patterns are valid. With a pattern that no event matches, a queue would lose all of
-    /// its messages.
+    /// Whether all patterns are valid. With a pattern that matches no event, a queue would lose all
+    /// of its messages.
     pub(super) fn are_valid(&self) -> bool {
         self.0.iter().all(Option::is_some)
     }

@@ -1,5 +1,5 @@
-//! Kinds of event sources: the members that each kind accepts, the defaults of these members, and
-//! AWS's texts for refused members.
+//! Kinds of event sources: the fields that each kind accepts, their defaults, and AWS's messages
+//! for rejected fields.
 
 use std::collections::BTreeMap;
 
@@ -9,18 +9,18 @@ use super::{Filters, Members, invalid};
 use crate::Arn;
 use crate::error::Result;
 
-/// Most filters of one mapping. "You can define up to five different filters ... you can request a
-/// quota increase for up to 10".
+/// The maximum number of filters per mapping. "You can define up to five different filters ... you
+/// can request a quota increase for up to 10".
 const FILTERS_MAX: usize = 10;
 
-/// The wait for more records if a mapping of a broker names none, milliseconds: "For Amazon MSK,
-/// self-managed Apache Kafka, Amazon MQ ... the default batching window is 500 ms".
+/// The default batching window of broker mappings, in milliseconds: "For Amazon MSK, self-managed
+/// Apache Kafka, Amazon MQ ... the default batching window is 500 ms".
 pub(super) const BROKER_WAIT_MS: u64 = 500;
 
 pub(super) const MANAGED_KAFKA: &str = "AmazonManagedKafkaEventSourceConfig";
 pub(super) const SELF_MANAGED_KAFKA: &str = "SelfManagedKafkaEventSourceConfig";
 
-/// Members of mappings of streams.
+/// Fields of stream mappings.
 const OF_STREAMS: [&str; 6] = [
     "ParallelizationFactor",
     "StartingPosition",
@@ -35,7 +35,7 @@ const OF_STREAMS: [&str; 6] = [
 pub enum SourceKind {
     /// An SQS queue.
     Sqs {
-        /// Whether the queue keeps the order of its messages.
+        /// Whether it is a FIFO queue.
         fifo: bool,
     },
     /// A Kinesis stream or a consumer of one.
@@ -53,7 +53,7 @@ pub enum SourceKind {
 }
 
 impl SourceKind {
-    /// Returns the kind of a source by its ARN, or by the members for a self-managed cluster.
+    /// Determines a source's kind from its ARN, or from the fields for a self-managed cluster.
     pub(super) fn of(arn: Option<&str>, members: &Members) -> Result<Self> {
         if members.has("SelfManagedEventSource") {
             if !members.has("SourceAccessConfigurations") {
@@ -78,7 +78,7 @@ impl SourceKind {
         }
     }
 
-    /// Returns the name for people.
+    /// Returns the human-readable name.
     pub fn name(self) -> &'static str {
         match self {
             Self::Sqs { .. } => "Amazon SQS",
@@ -121,7 +121,7 @@ impl SourceKind {
         }
     }
 
-    /// Returns the default values of members that were not sent.
+    /// Returns the default values of fields that were not sent.
     pub(super) fn defaults(self) -> Members {
         let mut members = Members::default();
         let mut all = |values: &[(&str, Value)]| {
@@ -156,7 +156,7 @@ impl SourceKind {
         members
     }
 
-    /// Returns the name of the member that has the consumer group of a Kafka cluster.
+    /// Returns the name of the field that holds the consumer group of a Kafka cluster.
     pub(super) fn kafka_config(self) -> Option<&'static str> {
         match self {
             Self::ManagedKafka => Some(MANAGED_KAFKA),
@@ -176,7 +176,7 @@ impl SourceKind {
         members.put(config, Some(said));
     }
 
-    /// Checks that this kind of source accepts the members. The defaults must be set already.
+    /// Checks that this kind of source accepts the fields. The defaults must be set already.
     pub(super) fn check(self, members: &Members) -> Result<()> {
         self.check_unsupported(members)?;
         self.check_batch(members)?;

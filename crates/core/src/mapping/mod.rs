@@ -1,5 +1,5 @@
-//! Event source mappings, which send events from a source to a function. `kind` has the members
-//! that each kind of source accepts. `filter` has the filters, whose patterns are those of
+//! Event source mappings, which send events from a source to a function. `kind` has the fields that
+//! each kind of source accepts. `filter` has the filters, whose patterns are those of
 //! `crate::pattern`. `step` has the states of a mapping. `reader` chooses the gateway that reads a
 //! mapping. `queue` has the rules for the messages of a queue, `stream` those for the records of
 //! streams and topics, `rabbit` those for the messages of RabbitMQ.
@@ -33,24 +33,23 @@ pub use step::Step;
 const DESTINATIONS: &str = "DestinationConfig";
 const ACCESS: &str = "SourceAccessConfigurations";
 
-/// Members of the model by their names, each as its JSON text. Members that were sent replace the
-/// defaults.
+/// Service model fields by name, each as JSON text. Fields that were sent replace the defaults.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Members(BTreeMap<String, String>);
 
 impl Members {
-    /// Returns a member. A member that is absent or has another type counts as not sent.
+    /// Returns a field. A field that is absent or has another type counts as not sent.
     pub fn get<T: DeserializeOwned>(&self, name: &str) -> Option<T> {
         crate::json::from_str(self.0.get(name)?).ok()
     }
 
-    /// Whether a member is present.
+    /// Whether a field is present.
     pub fn has(&self, name: &str) -> bool {
         self.0.contains_key(name)
     }
 
-    /// Sets a member, unless there is no value.
+    /// Sets a field, unless there is no value.
     pub fn put<T: Serialize>(&mut self, name: &str, value: Option<T>) {
         let text = value.and_then(|value| serde_json::to_string(&value).ok());
         if let Some(text) = text {
@@ -58,14 +57,14 @@ impl Members {
         }
     }
 
-    /// Returns the members of `self` and `other`. If both have a member, the one of `other` counts.
+    /// Merges the fields of `self` and `other`. If both have a field, `other` wins.
     pub(crate) fn under(mut self, other: &Self) -> Self {
         self.0
             .extend(other.0.iter().map(|(k, v)| (k.clone(), v.clone())));
         self
     }
 
-    /// Sets the virtual host of a queue to that of the members `before`: "This property cannot be
+    /// Sets the virtual host of a queue to its value in `before`: "This property cannot be
     /// specified in an UpdateEventSourceMapping API call."
     fn keep_virtual_host(&mut self, before: &Self) {
         let is_host = |one: &Value| one["Type"] == "VIRTUAL_HOST";
@@ -91,20 +90,20 @@ pub struct Mapping {
     /// The version or alias of the function.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub qualifier: Option<Qualifier>,
-    /// The ARN of the event source. It is absent for a self-managed cluster, which the members
-    /// name.
+    /// The ARN of the event source. It is absent for a self-managed cluster, which is specified in
+    /// the fields.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub source_arn: Option<String>,
     /// Whether the source is to be read.
     pub enabled: bool,
-    /// All other members.
+    /// All other fields.
     pub members: Members,
     /// Time of the last change.
     pub last_modified: UnixMs,
-    /// The change that was made at `last_modified`. A mapping that was made disabled has none.
+    /// The change that was made at `last_modified`. A mapping that was created disabled has none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_step: Option<Step>,
-    /// Time of the creation.
+    /// Creation time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub made: Option<UnixMs>,
 }
@@ -113,7 +112,7 @@ impl Stored for Mapping {
     const KIND: &'static str = "lambda/event-source-mapping";
 }
 
-/// The members of a request for a mapping.
+/// The fields of a request that creates or updates a mapping.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MappingMembers {
     /// The function with its version or alias, if the request names one.
@@ -131,10 +130,10 @@ pub struct MappingMembers {
 }
 
 impl MappingMembers {
-    /// Checks what is wrong with any source.
+    /// Runs the checks that apply to every kind of source.
     ///
     /// # Errors
-    /// [`ErrorCode::InvalidParameterValue`], in AWS's words.
+    /// [`ErrorCode::InvalidParameterValue`], with AWS's message.
     pub fn check_said(&self) -> Result<()> {
         let kind = SourceKind::of(self.source_arn.as_deref(), &self.members).ok();
         if let Some(arn) = &self.source_arn
@@ -165,7 +164,7 @@ impl MappingMembers {
         Ok(())
     }
 
-    /// Sets the defaults of a new mapping of DocumentDB, where no value was sent.
+    /// Sets the defaults of a new DocumentDB mapping, where no value was sent.
     pub fn complete(&mut self) {
         let name = "DocumentDBEventSourceConfig";
         let config: Option<serde_json::Map<String, Value>> = self.members.get(name);
@@ -183,7 +182,7 @@ impl MappingMembers {
     /// Checks the destinations. `kind` is `None` if the source is unknown.
     ///
     /// # Errors
-    /// [`ErrorCode::InvalidParameterValue`], in AWS's words.
+    /// [`ErrorCode::InvalidParameterValue`], with AWS's message.
     pub fn check_destinations(&self, kind: Option<SourceKind>) -> Result<()> {
         let destinations: Option<Value> = self.members.get(DESTINATIONS);
         let is_refused = destinations.is_some_and(|to| {
@@ -197,7 +196,7 @@ impl MappingMembers {
         Ok(())
     }
 
-    /// Whether an update has members that can be checked only with the mapping's source.
+    /// Whether an update has fields that can be checked only with the mapping's source.
     pub fn depends_on_source(&self) -> bool {
         let names = [kind::MANAGED_KAFKA, kind::SELF_MANAGED_KAFKA, DESTINATIONS];
         names.iter().any(|name| self.members.has(name))
@@ -234,7 +233,7 @@ impl MappingMembers {
         Ok(())
     }
 
-    /// Returns the source kind of a new mapping. Refuses members that the source does not accept.
+    /// Returns the source kind of a new mapping. Rejects fields that the source does not accept.
     pub fn check_new(&self) -> Result<SourceKind> {
         let kind = SourceKind::of(self.source_arn.as_deref(), &self.members)?;
         kind.check_position(&self.members, self.source_arn.as_deref())?;
@@ -244,7 +243,7 @@ impl MappingMembers {
 }
 
 impl Mapping {
-    /// Makes a new mapping. The proposer of the change chose its id.
+    /// Creates a new mapping. The proposer of the change chose its id.
     pub fn new(
         id: &str,
         function: &FunctionName,
@@ -271,7 +270,7 @@ impl Mapping {
         })
     }
 
-    /// Returns the mapping with the members that were sent.
+    /// Returns the mapping updated with the fields that were sent.
     pub fn updated(&self, said: &MappingMembers, at: UnixMs) -> Result<Self> {
         let kind = self.kind()?;
         let mut members = self.members.clone().under(&said.members);
@@ -308,7 +307,7 @@ impl Mapping {
     }
 
     /// Returns the settings of the connection to a broker. Each has a type, and the ARN of a secret
-    /// or a value, which is empty for some types. Those for AWS's networks are left out.
+    /// or a value, which is empty for some types. Those for AWS's networks are omitted.
     pub fn access(&self) -> Vec<(String, String)> {
         let all: Option<Vec<BTreeMap<String, String>>> = self.members.get(ACCESS);
         let all = all.unwrap_or_default().into_iter();
@@ -321,7 +320,7 @@ impl Mapping {
             .collect()
     }
 
-    /// Refuses a new mapping that sends the same events to the same function, in AWS's words.
+    /// Rejects a new mapping that sends the same events to the same function, with AWS's message.
     pub fn check_other(&self, new: &Self, region: &str, account: &AccountId) -> Result<()> {
         let is_same_function = (&self.function, &self.qualifier) == (&new.function, &new.qualifier);
         let (old_from, from) = (self.sources(), new.sources());
@@ -368,7 +367,7 @@ impl Mapping {
     }
 }
 
-/// Returns the bytes of a header as events of brokers have them: signed numbers, as Java's are.
+/// Returns a header's bytes as they appear in broker events: signed numbers, as in Java.
 pub fn header(bytes: &[u8]) -> Value {
     bytes.iter().map(|byte| byte.cast_signed()).collect()
 }

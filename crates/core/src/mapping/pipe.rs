@@ -1,5 +1,5 @@
-//! Pipes (Amazon EventBridge Pipes) as readers of event sources know them. A pipe has a source with
-//! the settings of a mapping, and its service passes the events on.
+//! Pipes (Amazon EventBridge Pipes) as seen by event source readers. A pipe has a source with the
+//! settings of a mapping, and its service forwards the events.
 
 use serde::{Deserialize, Serialize};
 

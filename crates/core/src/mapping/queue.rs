@@ -1,6 +1,6 @@
-//! The rules for a mapping of an SQS queue. They say how many messages a function gets at a time,
-//! in which form, and which messages it has processed.
-//! Source: <https://docs.aws.amazon.com/lambda/latest/dg/with-sqs.html>.
+//! The rules for a mapping of an SQS queue. They determine how many messages a function gets at a
+//! time, in which form, and which messages it has processed. Source:
+//! <https://docs.aws.amazon.com/lambda/latest/dg/with-sqs.html>.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -15,11 +15,11 @@ use crate::limits::SYNC_REQUEST_MAX_BYTES;
 /// The settings of a mapping for its queue.
 #[derive(Clone, Debug, PartialEq)]
 pub struct QueueRules {
-    /// Most messages in one batch.
+    /// The maximum number of messages per batch.
     pub batch_size: usize,
     /// Longest wait for more messages of a batch, seconds.
     pub window_s: u64,
-    /// Most batches at a time.
+    /// The maximum number of concurrent batches.
     pub max_concurrency: usize,
     /// Whether messages are to be processed in the order of their arrival.
     pub keeps_order: bool,
@@ -29,14 +29,14 @@ pub struct QueueRules {
     pub filters: Filters,
 }
 
-/// Most batches at a time if a mapping names no number: "up to 1,250 concurrent invocations".
+/// The default maximum number of concurrent batches: "up to 1,250 concurrent invocations".
 const CONCURRENCY_DEFAULT: usize = 1_250;
-/// Time between the end of a batching window and the run, seconds. It is for the last receive and
-/// the start of a sandbox.
+/// Time between the end of a batching window and the invocation, in seconds. It allows for the last
+/// receive and a sandbox start.
 const START_S: u64 = 2;
 
 impl QueueRules {
-    /// Returns the settings of a mapping of a queue.
+    /// Returns the settings of a queue mapping.
     pub fn of(mapping: &Mapping) -> Self {
         let members = &mapping.members;
         let scaling: Value = members.get("ScalingConfig").unwrap_or_default();
@@ -55,23 +55,23 @@ impl QueueRules {
         }
     }
 
-    /// Returns how many seconds a batch waits for more messages. Its messages are hidden from other
-    /// readers for the time `hidden`, and the function should end before that time is over.
-    /// Messages that come again earlier are run again, and each time brings them nearer to the
-    /// dead-letter queue. The timeout never limits the wait to less than one second, since few runs
-    /// take all of their timeout.
+    /// Returns how many seconds a batch waits for more messages. Its messages are invisible to
+    /// other readers for the duration `hidden`, and the function should finish within it. Messages
+    /// redelivered before then are processed again, and each redelivery brings them closer to the
+    /// dead-letter queue. The timeout never limits the wait to less than one second, since few
+    /// invocations use their whole timeout.
     pub fn window_within(&self, hidden: Duration, timeout_s: u32) -> u64 {
         let run_s = u64::from(timeout_s) + START_S;
         let left_s = hidden.as_secs().saturating_sub(run_s);
         self.window_s.min(left_s.max(1))
     }
 
-    /// Returns the latest time at which a throttled batch may begin, counted from the time at which
+    /// Returns the latest time at which a throttled batch may start, counted from the time at which
     /// its messages were hidden. The messages are hidden for the time `hidden`. "Lambda continues
     /// to retry the message until the message's timestamp exceeds your queue's visibility timeout":
-    /// here the function should also end by then. If the function's timeout leaves less than half
-    /// of `hidden`, half of `hidden` counts. Few runs take all of their timeout, and messages that
-    /// are never tried would end in the dead-letter queue.
+    /// here the function should also finish by then. If the function's timeout leaves less than
+    /// half of `hidden`, half of `hidden` counts. Few invocations use their whole timeout, and
+    /// messages that are never tried would end up in the dead-letter queue.
     pub fn latest_begin(hidden: Duration, timeout_s: u32) -> Duration {
         let run = Duration::from_secs(timeout_s.into());
         hidden.saturating_sub(run).max(hidden / 2)
@@ -98,10 +98,10 @@ impl QueueRules {
     }
 
     /// Whether a batch that is too large for one event continues with its next event. `is_done`
-    /// says whether the function processed all messages of the event before. In a queue that keeps
-    /// its order, no message may overtake a message that comes again. `hidden` is the time for
-    /// which the messages are still hidden from other readers. A run may end after that time, since
-    /// messages that are never tried would end in the dead-letter queue.
+    /// says whether the function processed all messages of the previous event. In a FIFO queue, no
+    /// message may overtake a message that will be redelivered. `hidden` is the time for which the
+    /// messages are still hidden from other readers. An invocation may finish after that time,
+    /// since messages that are never tried would end up in the dead-letter queue.
     pub fn goes_on(&self, is_done: bool, hidden: Duration) -> bool {
         (is_done || !self.keeps_order) && !hidden.is_zero()
     }
@@ -136,7 +136,7 @@ pub struct QueueMessage {
 pub struct QueueAttribute {
     /// The type: `String`, `Number`, `Binary` or a custom type.
     pub data_type: String,
-    /// The value of texts and numbers.
+    /// The value of string and number attributes.
     pub string_value: Option<String>,
     /// The value of other types, in base64.
     pub binary_value: Option<String>,
@@ -264,7 +264,7 @@ pub fn events(records: &[String]) -> Vec<(usize, String)> {
             bytes += record.len() + 1;
             bytes <= SYNC_REQUEST_MAX_BYTES
         });
-        // A record that is too large alone is refused when the event is run.
+        // A record that is too large on its own is rejected when the function is invoked.
         let end = begin + fitting.count().max(1);
         let joined = records[begin..end].join(",");
         events.push((end, format!(r#"{{"Records":[{joined}]}}"#)));
@@ -273,7 +273,7 @@ pub fn events(records: &[String]) -> Vec<(usize, String)> {
     events
 }
 
-/// Returns the messages of a batch that are to come again, after the function answered without an
+/// Returns the messages of a batch that must be redelivered, after the function returned without an
 /// error.
 ///
 /// "Lambda treats a batch as a complete success if your function returns any of the following: an
@@ -302,7 +302,7 @@ pub fn failed<'a>(response: &[u8], ids: &BTreeSet<&'a str>) -> BTreeSet<&'a str>
     };
     let named = |item: &Value| {
         let id = &item["itemIdentifier"];
-        // A record of a topic is named by its partition and its offset.
+        // A topic record is identified by its partition and its offset.
         let offset = id["offset"].as_u64().map(|offset| offset.to_string());
         ids.get(offset.as_deref().or(id.as_str())?).copied()
     };

@@ -1,6 +1,6 @@
-//! The rules for a mapping of a queue of RabbitMQ, which is a broker of Amazon MQ. They say how
-//! many messages a function gets at a time, and in which form.
-//! Source: <https://docs.aws.amazon.com/lambda/latest/dg/with-mq.html>.
+//! The rules for mappings of RabbitMQ queues on Amazon MQ. They determine how many messages a
+//! function gets at a time, and in which form. Source:
+//! <https://docs.aws.amazon.com/lambda/latest/dg/with-mq.html>.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -13,16 +13,16 @@ use super::kind::BROKER_WAIT_MS;
 use super::{Filters, Mapping};
 use crate::limits::SYNC_REQUEST_MAX_BYTES;
 
-/// Most messages in a batch if a mapping names no number.
+/// The default batch size.
 const BATCH_DEFAULT: usize = 100;
-/// Room of an event for everything but its messages.
+/// Bytes reserved in an event for everything but its messages.
 const FRAME_BYTES: usize = 4_096;
-/// Most bytes of messages that the broker may send before the function has taken them. The limit is
-/// ours. Messages of unknown size may be ten times as large together.
+/// The maximum bytes of messages that the broker may send ahead of the function (prefetch). This is
+/// Hearth's own limit. Messages of unknown size may total ten times as much.
 const AHEAD_BYTES: usize = 2 * SYNC_REQUEST_MAX_BYTES;
-/// The number of messages that the broker sends first, when their size is not known.
+/// The initial prefetch count, while message sizes are unknown.
 const AHEAD_FIRST: usize = 10;
-/// Bounds of the pause after an error of the function.
+/// Minimum and maximum backoff after a function error.
 const FAILED_MS: (u64, u64) = (500, 30_000);
 
 /// The properties of a message in the order of AWS's events. Those that are not set are `null`.
@@ -55,7 +55,7 @@ pub struct RabbitRules {
     pub queue: String,
     /// The virtual host of the queue.
     pub virtual_host: String,
-    /// Most messages in one batch.
+    /// The maximum number of messages per batch.
     pub batch_size: usize,
     /// Longest wait for more messages of a batch, milliseconds.
     pub wait_ms: u64,
@@ -76,7 +76,7 @@ pub struct RabbitMessage {
 }
 
 impl RabbitMessage {
-    /// Returns the message as a function gets it.
+    /// Returns the message as a function receives it.
     fn value(&self) -> Value {
         let unset = PROPERTIES.map(|name| (name.to_owned(), Value::Null));
         let mut properties: Map<String, Value> = unset.into_iter().collect();
@@ -91,7 +91,7 @@ impl RabbitMessage {
 }
 
 impl RabbitRules {
-    /// Returns the settings of a mapping of a broker.
+    /// Returns the settings of a broker mapping.
     pub fn of(mapping: &Mapping) -> Self {
         let members = &mapping.members;
         let queues: Option<Vec<String>> = members.get("Queues");
@@ -110,8 +110,8 @@ impl RabbitRules {
         }
     }
 
-    /// Returns the entry of an event for a message, JSON. Returns `None` for a message that does
-    /// not pass the filters. They see the body as JSON.
+    /// Returns a message's event record as JSON. Returns `None` for a message that does not pass
+    /// the filters. They see the body as JSON.
     pub fn record(&self, message: &RabbitMessage) -> Option<String> {
         let record = message.value();
         let passes = self.filters.is_empty() || {
@@ -126,7 +126,7 @@ impl RabbitRules {
         passes.then(|| record.to_string())
     }
 
-    /// Whether a record with this size fits into an event beside others. `bytes` is their size.
+    /// Whether a record with this size fits into an event alongside others. `bytes` is their size.
     pub fn fits(bytes: usize, record: usize) -> bool {
         bytes + record < SYNC_REQUEST_MAX_BYTES - FRAME_BYTES
     }
@@ -140,9 +140,9 @@ impl RabbitRules {
         )
     }
 
-    /// Returns how many messages the broker may send before the function has taken them. `largest`
-    /// is the size of the largest message of the last batch, if there was one. At least two small
-    /// ones come, so that there is another message after one that always fails.
+    /// Returns the prefetch count: how many messages the broker may send ahead of the function.
+    /// `largest` is the size of the largest message in the last batch, if there was one. It is at
+    /// least two for small messages, so that another message follows one that always fails.
     pub fn ahead(&self, largest: Option<usize>) -> u16 {
         let most = match largest {
             Some(bytes) => AHEAD_BYTES / bytes.max(1),
@@ -152,19 +152,19 @@ impl RabbitRules {
     }
 }
 
-/// The state after errors of the function. Messages go back to the queue, and come again in smaller
-/// batches, so that one message that always fails does not stop the others.
+/// The backoff state after function errors. Messages return to the queue and are redelivered in
+/// smaller batches, so that one message that always fails does not block the others.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Failures {
-    /// The number of errors, less those that successes made up for.
+    /// The number of errors, minus those offset by successes.
     count: u32,
-    /// Most messages of the next batch. `None`: as many as the mapping wants.
+    /// The maximum size of the next batch. `None`: the mapping's batch size.
     size: Option<usize>,
 }
 
 impl Failures {
-    /// Notes the end of a batch with so many messages. Returns the pause before they go back to the
-    /// queue, milliseconds.
+    /// Records the result of a batch with the given number of messages. Returns the delay in
+    /// milliseconds before they are requeued.
     pub fn on_batch(&mut self, is_ok: bool, messages: usize) -> u64 {
         if is_ok {
             self.count /= 2;
@@ -178,13 +178,13 @@ impl Failures {
         pause_ms
     }
 
-    /// Returns most messages of the next batch.
+    /// Returns the maximum size of the next batch.
     pub fn batch_size(&self, rules: &RabbitRules) -> usize {
         self.size.unwrap_or(usize::MAX).min(rules.batch_size)
     }
 }
 
-/// Returns a time in the form of AWS's events. Returns `null` for a time that no calendar has.
+/// Returns a time formatted as in AWS's events. Returns `null` for a time that is out of range.
 pub fn time(unix_s: u64) -> Value {
     let seconds = i64::try_from(unix_s).unwrap_or(i64::MAX);
     let at = OffsetDateTime::from_unix_timestamp(seconds).ok();

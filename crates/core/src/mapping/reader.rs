@@ -1,23 +1,23 @@
-//! The readers of mappings: each mapping is read by one of the gateways that ask for work, so that
-//! limits of a mapping hold in the cluster and idle queues are asked once. Each gateway has its
-//! share by highest random weight (Thaler and Ravishankar, 1998), so that few mappings move when a
-//! gateway comes or goes.
+//! Assigns each mapping to one of the gateways that poll for work, so that a mapping's limits hold
+//! across the cluster and an idle queue is polled only once. Assignment uses highest random weight
+//! hashing (Thaler and Ravishankar, 1998), so that few mappings move when a gateway joins or
+//! leaves.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
 use crate::ids::{MonotonicMs, NodeId};
 
-/// Time without a request after which a gateway counts as absent, milliseconds. Gateways ask twice
-/// a second, so others have the mappings of a lost gateway within three seconds.
+/// Time without a request after which a gateway counts as absent, milliseconds. Gateways poll twice
+/// a second, so others take over a failed gateway's mappings within three seconds.
 const SILENT_MS: u64 = 2_000;
-/// Most time between two requests that counts. A leader that was paused has heard from no gateway,
-/// and they are not absent for that.
+/// The maximum gap between two requests that counts as silence. A leader that was paused has heard
+/// from no gateway, which does not make them absent.
 const GAP_MS: u64 = 1_000;
-/// A new leader waits for so long, until all gateways have asked.
+/// How long a new leader waits for all gateways to poll.
 const SETTLE_MS: u64 = 2_500;
 
-/// The gateways that asked the leader of a term.
+/// The gateways that have polled the leader in a term.
 #[derive(Clone, Debug, Default)]
 pub struct Gateways {
     term: u64,
@@ -29,7 +29,8 @@ pub struct Gateways {
 }
 
 impl Gateways {
-    /// Notes that a gateway asks, or leaves. Returns whether all gateways had the time to ask.
+    /// Records that a gateway polled or is leaving. Returns whether all gateways have had time to
+    /// poll.
     pub fn ask(&mut self, term: u64, (gateway, leaves): (NodeId, bool), now: MonotonicMs) -> bool {
         if self.term != term {
             *self = Self {
@@ -59,7 +60,7 @@ impl Gateways {
     }
 }
 
-/// The one of `gateways` that reads a mapping.
+/// Returns which of `gateways` reads a mapping.
 pub fn reader(gateways: &[NodeId], mapping: &str) -> Option<NodeId> {
     let weight = |gateway: &&NodeId| {
         let mut hasher = DefaultHasher::new();

@@ -6,9 +6,10 @@
 //! Delete ----> Deleting ----> deleted
 //! ```
 //!
-//! A step has its effect at once, and shows for a moment. Until then the mapping takes no other
-//! step: "You tried to update an event source mapping in the CREATING state, or you tried to delete
-//! an event source mapping currently UPDATING" is `ResourceInUseException`.
+//! A transition takes effect immediately, but its state is reported briefly. During that time the
+//! mapping accepts no other transition: "You tried to update an event source mapping in the
+//! CREATING state, or you tried to delete an event source mapping currently UPDATING" is
+//! `ResourceInUseException`.
 
 use serde::{Deserialize, Serialize};
 
@@ -16,27 +17,27 @@ use super::Mapping;
 use crate::error::{Error, ErrorCode, Result};
 use crate::ids::UnixMs;
 
-/// A step shows for so long, as that of a function does: a client that asks straight after a change
-/// sees it under way.
+/// How long a transition is reported, the same as for a function: a client that polls right after a
+/// change sees it in progress.
 const SHOWN_MS: u64 = 250;
 
-/// A change of a mapping.
+/// A state transition of a mapping.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Step {
-    /// The mapping was made.
+    /// The mapping was created.
     Creating,
-    /// The mapping is to be read, and was not.
+    /// The mapping was disabled and is being enabled.
     Enabling,
-    /// The mapping is not to be read any more.
+    /// The mapping is being disabled.
     Disabling,
-    /// Another member of the mapping was changed.
+    /// Another field of the mapping was changed.
     Updating,
     /// The mapping was deleted.
     Deleting,
 }
 
 impl Step {
-    /// Returns AWS's name of the step.
+    /// Returns AWS's name for the transition.
     pub fn name(self) -> &'static str {
         match self {
             Self::Creating => "Creating",
@@ -49,7 +50,7 @@ impl Step {
 }
 
 impl Mapping {
-    /// The step that still shows.
+    /// The transition that is still reported as in progress.
     pub fn under_way(&self, now: UnixMs) -> Option<Step> {
         // The clock of another gateway may be ahead.
         let is_shown = now.0.abs_diff(self.last_modified.0) < SHOWN_MS;
@@ -65,7 +66,7 @@ impl Mapping {
         }
     }
 
-    /// Returns the step of an update that changes `self` to `next`.
+    /// Returns the transition of an update that changes `self` to `next`.
     pub fn step_to(&self, next: &Self) -> Step {
         match (self.enabled, next.enabled) {
             (false, true) => Step::Enabling,
@@ -74,7 +75,7 @@ impl Mapping {
         }
     }
 
-    /// Checks that the next step may begin. `what` is the verb of AWS's text.
+    /// Checks that the next transition may start. `what` is the verb in AWS's message.
     ///
     /// # Errors
     /// [`ErrorCode::ResourceInUse`]

@@ -1,4 +1,4 @@
-//! Tables of defaults, refusals and conflicts.
+//! Table-driven tests of defaults, rejections and conflicts.
 
 use super::*;
 use serde_json::json;
@@ -222,7 +222,7 @@ fn the_same_events_go_to_a_function_once() {
     );
 }
 
-/// Tests an update and a deletion in every state, and the end of each step.
+/// Tests an update and a deletion in every state, and the end of each transition.
 #[test]
 fn a_mapping_takes_one_step_after_the_other() {
     let queue = MappingMembers {
@@ -339,7 +339,7 @@ fn an_update_of_the_login_keeps_the_virtual_host() {
     let vpc = json!({"Type": "VPC_SUBNET", "URI": "subnet:s"});
     let access = json!({"SourceAccessConfigurations": [host, login("old"), vpc]});
     let before = made(broker, access).unwrap();
-    // Some logins have no secret. They count all the same.
+    // Some logins have no secret. They still count.
     let access = json!({"SourceAccessConfigurations": [login("new"), {"Type": "IAM_AUTH"}]});
     let after = before.updated(&said(None, access), UnixMs(2)).unwrap();
     let wanted = [

@@ -1,4 +1,4 @@
-//! The commands of a group's log, and the answers to them. The proposer fixes all times.
+//! The commands in a group's log, and their replies. The proposer sets all timestamps.
 
 use serde::{Deserialize, Serialize};
 
@@ -9,29 +9,29 @@ use crate::error::{Error, ErrorCode};
 use crate::ids::{NodeId, UnixMs};
 use crate::store::Body;
 
-/// A command. The log has it in this form: variants and fields keep their meaning, and are only
-/// ever added.
+/// A command. It is stored in the log in this form: variants and fields keep their meaning, and are
+/// only ever added.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
-    /// Keeps a message. The same message again changes nothing.
+    /// Stores a message. Appending the same message again changes nothing.
     Append {
         /// The message.
         message: NewMessage,
-        /// Room that the log has for it.
+        /// The capacity that the log has for it.
         room: Room,
-        /// Now.
+        /// The current time.
         now: UnixMs,
     },
-    /// Takes messages a step further, each by itself.
+    /// Applies a step to each message independently.
     Change {
         /// The steps, in this order.
         changes: Vec<Change>,
-        /// Now.
+        /// The current time.
         now: UnixMs,
     },
 }
 
-/// A message as its sender gives it to the log.
+/// A message as its sender submits it to the log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewMessage {
     /// The sender's id, 1 to [`crate::limits::MESSAGE_ID_MAX_BYTES`] bytes.
@@ -40,17 +40,17 @@ pub struct NewMessage {
     pub target: Target,
     /// Details for the target's service.
     pub details: Body,
-    /// Length of the payload, which stands beside the command.
+    /// Length of the payload, which is stored alongside the command.
     pub payload_bytes: u32,
     /// Time from which a consumer can lease the message.
     pub due: UnixMs,
-    /// The terms of a queue, if the target is one.
+    /// The queue-specific settings, if the target is a queue.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub terms: Option<Terms>,
 }
 
 impl NewMessage {
-    /// Bytes that the message takes of the log's limit.
+    /// Bytes that the message counts against the log's limit.
     pub fn bytes(&self) -> u64 {
         Message::bytes_of(&self.details, u64::from(self.payload_bytes))
     }
@@ -68,7 +68,7 @@ pub struct LeaseId {
 /// A step of one message.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Change {
-    /// The message with its newest lease. Under an earlier lease nothing changes.
+    /// The message with its newest lease. A step under an earlier lease changes nothing.
     pub lease: LeaseId,
     /// The step.
     pub step: Step,
@@ -81,29 +81,29 @@ pub enum Step {
     Lease {
         /// The consumer.
         holder: NodeId,
-        /// Time from which another consumer can have it.
+        /// Time from which another consumer can lease it.
         until: UnixMs,
     },
-    /// Changes the end of a lease.
+    /// Changes when a lease expires.
     Hold {
-        /// The new end.
+        /// The new expiry time.
         until: UnixMs,
     },
-    /// Ends a lease: the message waits again.
+    /// Releases a lease: the message is queued again.
     Return {
         /// Time from which it can be leased.
         due: UnixMs,
         /// Whether the attempt counts.
         counts: bool,
-        /// The end of the attempt, for operators. `None`: there was no attempt.
+        /// The outcome of the attempt, for operators. `None`: there was no attempt.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         reason: Option<String>,
     },
-    /// Ends a lease and settles the message.
+    /// Releases a lease and settles the message.
     End {
-        /// The end of the message.
+        /// The message's outcome.
         end: End,
-        /// Whether the message failed, and is kept for a redrive.
+        /// Whether the message failed, and is retained for a redrive.
         failed: bool,
         /// Whether the attempt counts.
         counts: bool,
@@ -112,33 +112,33 @@ pub enum Step {
     Redrive,
     /// Removes a settled message.
     Forget,
-    /// Removes a message in any phase. An earlier lease does so if it need not be in time and no
-    /// consumer has the message. The id for deduplication stays until its time.
+    /// Removes a message in any phase. An earlier lease may do so if it need not be unexpired and
+    /// no consumer holds the message. The deduplication id is retained until it expires.
     Delete {
-        /// Whether the lease must not be over.
+        /// Whether the lease must still be valid.
         in_time: bool,
     },
 }
 
-/// The answer to a command.
+/// The reply to a command.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Reply {
-    /// To `Append`: the log has the message.
+    /// To `Append`: the message is stored.
     Kept,
-    /// To `Change`: whether each step was taken, in order.
+    /// To `Change`: whether each step was applied, in order.
     Changed(Vec<bool>),
-    /// To `Append`: the log has a message with the same id for deduplication.
+    /// To `Append`: the log has a message with the same deduplication id.
     Duplicate {
         /// The sender's id of that message.
         id: String,
         /// Its number.
         number: u64,
     },
-    /// To `Append`: the log has not taken the message.
+    /// To `Append`: the log rejected the message.
     Refused(Refusal),
 }
 
-/// The reason for which a message is not taken.
+/// Why a message is rejected.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum Refusal {
     /// Too many messages of the target wait or are leased.
@@ -147,20 +147,20 @@ pub enum Refusal {
         /// The limit.
         limit: u32,
     },
-    /// The log has no room.
+    /// The log is full.
     #[error("the message log is full")]
     LogFull,
-    /// The account's open messages take as many bytes as it may have now.
+    /// The account's open messages have reached its current byte limit.
     #[error("messages of the account take {taken} bytes already")]
     AccountFull {
         /// Bytes of messages that wait or are leased.
         taken: u64,
     },
-    /// The messages of the queue, or of all queues of the account, take as many bytes as they may
-    /// have now.
+    /// The messages of the queue, or of all the account's queues, have reached their current byte
+    /// limit.
     #[error("messages of queues take {taken} bytes already")]
     QueueFull {
-        /// Bytes of these messages, and of the ids for deduplication that are known.
+        /// Bytes of these messages, and of the retained deduplication ids.
         taken: u64,
     },
     /// Another message has the id.
@@ -181,7 +181,7 @@ impl Refusal {
     /// The error for the message's sender.
     pub fn to_error(&self) -> Error {
         match self {
-            // AWS's text for every rate that is exceeded.
+            // AWS's message for any exceeded rate limit.
             Self::TargetFull { .. }
             | Self::LogFull
             | Self::AccountFull { .. }

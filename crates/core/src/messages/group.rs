@@ -1,5 +1,6 @@
 //! The replicated state of one group: `apply` is synchronous, total and deterministic. Each command
-//! is judged by the time that it brings, so a proposer with a wrong clock spoils no later command.
+//! is evaluated at the time that it carries, so a proposer with a wrong clock cannot affect later
+//! commands.
 
 use std::collections::BTreeMap;
 use std::ops::Add;
@@ -39,12 +40,12 @@ impl<'de> Deserialize<'de> for Group {
     }
 }
 
-/// Numbers of messages, of one group or several.
+/// Message counts, for one group or several.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Totals {
-    /// Messages that wait.
+    /// Queued messages.
     pub queued: usize,
-    /// Messages that consumers have.
+    /// Messages leased to consumers.
     pub leased: usize,
     /// Failed messages, which can be redriven.
     pub failed: usize,
@@ -52,7 +53,7 @@ pub struct Totals {
     pub done: usize,
     /// Bytes of all messages, as limits count them.
     pub bytes: u64,
-    /// Start of the age of the oldest message that waits or is leased.
+    /// The time from which the age of the oldest queued or leased message is counted.
     pub oldest: Option<UnixMs>,
 }
 
@@ -78,7 +79,7 @@ pub struct Selection {
     pub kind: String,
     /// Owner of the targets; `None`: all accounts.
     pub account: Option<AccountId>,
-    /// Name of the targets, or with `/` at the end the beginning of their names. `None`: all names.
+    /// The target name, or a name prefix if it ends with `/`. `None`: all names.
     pub name: Option<String>,
     /// Failed messages only.
     pub failed: bool,
@@ -102,8 +103,8 @@ impl Selection {
 }
 
 impl Group {
-    /// Applies the command that the log has at `index`. The function is total: a command that
-    /// cannot be carried out gets an answer too.
+    /// Applies the command at log position `index`. The function is total: a command that cannot be
+    /// applied also gets a reply.
     pub fn apply(&mut self, index: u64, command: Command) -> Reply {
         match command {
             Command::Append { message, room, now } => {
@@ -128,8 +129,8 @@ impl Group {
         }
     }
 
-    /// Checks that the group takes a message, or has it already. The caller also checks before the
-    /// payload is in every log.
+    /// Checks that the group accepts a message, or has it already. The caller also checks before
+    /// the payload is replicated to every log.
     pub fn check(&self, message: &NewMessage, room: Room) -> Result<(), Refusal> {
         let id = &message.id;
         if !(1..=MESSAGE_ID_MAX_BYTES).contains(&id.len()) {
@@ -179,13 +180,13 @@ impl Group {
         self.messages.insert(number, message);
     }
 
-    /// Takes a step of a message. Returns whether it was taken.
+    /// Applies a step to a message. Returns whether it was applied.
     fn change(&mut self, change: &Change, index: u64, now: UnixMs) -> bool {
         let LeaseId { number, epoch } = change.lease;
         let Some(message) = self.messages.get_mut(&number) else {
             return matches!(change.step, Step::Delete { .. });
         };
-        // A late consumer has done its work all the same, unless another one has the message now.
+        // A late consumer has still done its work, unless another one holds the message now.
         let is_free = message.due().is_some_and(|due| due <= now);
         let is_late = epoch < message.epoch && change.step == Step::Delete { in_time: false };
         if message.epoch != epoch && !(is_late && is_free) {
@@ -234,7 +235,7 @@ impl Group {
         true
     }
 
-    /// Returns the message with a sender's id, until it is forgotten.
+    /// Returns the message with a sender's id, until it is removed.
     pub fn get(&self, id: &str) -> Option<&Message> {
         self.message(*self.index.numbers.get(id)?)
     }
@@ -260,7 +261,7 @@ impl Group {
         self.messages().filter(has).take(limit).cloned().collect()
     }
 
-    /// Returns the numbers of messages.
+    /// Returns the message counts.
     pub fn totals(&self) -> Totals {
         let index = &self.index;
         Totals {
@@ -273,7 +274,7 @@ impl Group {
         }
     }
 
-    /// Returns the bytes that limits compare for a message to a target.
+    /// Returns the byte usage that is checked against the limits for a message to a target.
     pub fn held(&self, target: &Target) -> Held {
         let Target { account, key } = target;
         let kinds = self.index.bytes.open.get(account);
@@ -297,15 +298,15 @@ impl Group {
         self.index.due.range(later).next().map(|(at, _)| *at)
     }
 
-    /// Returns the leases that end by a time unless they are renewed, the first to end first.
-    /// Leases of queues are left out, since consumers of queues do not renew them.
+    /// Returns the leases that expire by a given time unless renewed, earliest first. Queue leases
+    /// are excluded, since queue consumers do not renew them.
     pub fn leases_over_by(&self, time: UnixMs) -> Vec<LeaseId> {
         self.until(&self.index.leases, time, usize::MAX)
     }
 
-    /// Returns the steps that queue messages with an ended lease again. The attempts count, as they
-    /// may have been made. A new leader extends leases, so that consumers can reach it first. It
-    /// must not do that again and again with leases that ended under an earlier leader.
+    /// Returns the steps that requeue messages whose lease has expired. The attempts count, as they
+    /// may have happened. A new leader extends leases so that consumers have time to reach it. It
+    /// must not repeatedly extend leases that expired under an earlier leader.
     pub fn lapse(&self, most: usize, now: UnixMs) -> Vec<Change> {
         let leases = self.until(&self.index.leases, now, most).into_iter();
         let changes = leases.filter_map(|lease| {
@@ -321,7 +322,7 @@ impl Group {
         changes.collect()
     }
 
-    /// Returns the steps that delete messages of queues after their time, at most `most`.
+    /// Returns the steps that delete expired queue messages, at most `most`.
     pub fn expired(&self, most: usize, now: UnixMs) -> Vec<Change> {
         let expired = self.until(&self.index.expiring, now, most).into_iter();
         let step = Step::Delete { in_time: false };
@@ -332,7 +333,7 @@ impl Group {
         changes.collect()
     }
 
-    /// Returns the settled messages that are past their time, at most `most`.
+    /// Returns the settled messages that are past their retention, at most `most`.
     pub fn outdated(&self, keep: Keep, most: usize, now: UnixMs) -> Vec<LeaseId> {
         let before = |keep_ms: u64| now.0.checked_sub(keep_ms).map(UnixMs);
         let queues = [

@@ -1,5 +1,5 @@
-//! The index of a group's messages, so that no command looks at all of them. It is never written: a
-//! group that is read from a snapshot makes it anew.
+//! The index of a group's messages, so that no command scans all of them. It is never persisted: a
+//! group that is read from a snapshot rebuilds it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,7 +8,7 @@ use super::queue::Line;
 use crate::ids::{AccountId, UnixMs};
 use crate::store::Key;
 
-/// Numbers of messages by a time, the oldest message first at the same time.
+/// Message numbers ordered by a time. Ties go to the oldest message.
 pub(super) type ByTime = BTreeSet<(UnixMs, u64)>;
 
 /// The index of a group.
@@ -20,32 +20,32 @@ pub(super) struct Index {
     pub(super) targets: BTreeMap<AccountId, BTreeMap<Key, Line>>,
     /// All open messages by the time from which they can be leased.
     pub(super) due: ByTime,
-    /// Leased messages by the end of the lease, except those of queues. They are in `due` too.
+    /// Leased messages by lease expiry, except those of queues. They are in `due` too.
     pub(super) leases: ByTime,
-    /// Open messages by the start of their age.
+    /// Open messages by the time from which their age is counted.
     pub(super) ages: ByTime,
-    /// Failed messages by the time of their end.
+    /// Failed messages by completion time.
     pub(super) failed: ByTime,
-    /// The other settled messages by the time of their end.
+    /// The other settled messages by completion time.
     pub(super) done: ByTime,
     /// Open messages of queues by the time at which they are deleted.
     pub(super) expiring: ByTime,
-    /// Deleted messages by the time until which their id for deduplication is known.
+    /// Deleted messages by the expiry of their deduplication id.
     pub(super) remembered: ByTime,
-    /// Numbers by the id for deduplication.
+    /// Message numbers by deduplication id.
     pub(super) unique: BTreeSet<(String, u64)>,
     /// The sizes of the messages.
     pub(super) bytes: Bytes,
 }
 
-/// The sums of the sizes of messages.
+/// Total message sizes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Bytes {
     /// The size of all messages.
     pub(super) all: u64,
     /// The size of each account's open messages, by the kind of their targets.
     pub(super) open: BTreeMap<AccountId, BTreeMap<String, u64>>,
-    /// The size of queues' messages, known ids for deduplication included. With a key: those of one
+    /// The size of queues' messages, retained deduplication ids included. With a key: those of one
     /// queue. Without: those of all queues of the account.
     pub(super) queues: BTreeMap<(AccountId, Option<Key>), u64>,
 }
@@ -67,7 +67,7 @@ impl Index {
         self.place(message);
     }
 
-    /// Takes out a message that is removed.
+    /// Removes a deleted message from the index.
     pub(super) fn remove(&mut self, message: &Message) {
         self.displace(message);
         self.numbers.remove(&message.id);
@@ -81,7 +81,7 @@ impl Index {
         self.targets.get(&target.account)?.get(&target.key)
     }
 
-    /// Adds a message as it is now.
+    /// Indexes a message in its current state.
     pub(super) fn place(&mut self, message: &Message) {
         let number = message.number;
         self.bytes.all = self.bytes.all.saturating_add(message.bytes());
@@ -104,8 +104,8 @@ impl Index {
         }
         match message.phase {
             Phase::Queued { .. } => false,
-            // The consumer of a queue may delete a message when its lease is over, so no step ends
-            // it.
+            // A queue consumer may delete a message after its lease has expired, so no step ends
+            // the lease.
             Phase::Leased { until, .. } => {
                 message.terms.is_none() && self.leases.insert((until, number))
             }
@@ -116,7 +116,7 @@ impl Index {
         };
     }
 
-    /// Takes out a message as it was until now.
+    /// Removes the index entries for a message's previous state.
     pub(super) fn displace(&mut self, message: &Message) {
         let number = message.number;
         self.bytes.all = self.bytes.all.saturating_sub(message.bytes());
@@ -179,8 +179,8 @@ impl Index {
     }
 }
 
-/// Returns the keys of the sums in [`Bytes::queues`] that have a message. There are none if the
-/// target is no queue.
+/// Returns the keys of the sums in [`Bytes::queues`] that include a message. There are none if the
+/// target is not a queue.
 fn queue_sums(message: &Message) -> impl Iterator<Item = (AccountId, Option<Key>)> {
     let target = message.terms.is_some().then(|| message.target.clone());
     let sums =
@@ -188,13 +188,13 @@ fn queue_sums(message: &Message) -> impl Iterator<Item = (AccountId, Option<Key>
     sums.into_iter().flatten()
 }
 
-/// Returns the id for deduplication with the message's number.
+/// Returns the deduplication id with the message's number.
 fn unique(message: &Message) -> Option<(String, u64)> {
     let (id, _) = message.terms.as_ref()?.unique.as_ref()?;
     Some((id.clone(), message.number))
 }
 
-/// Returns the time until which the id for deduplication is known.
+/// Returns when the deduplication id expires.
 fn unique_until(message: &Message) -> Option<UnixMs> {
     let (_, until) = message.terms.as_ref()?.unique.as_ref()?;
     Some(*until)

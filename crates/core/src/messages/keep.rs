@@ -1,29 +1,30 @@
-//! The times for which settled messages stay: as configured, and less if the log has little room.
+//! Retention of settled messages: as configured, or shorter if the log is nearly full.
 
 use super::group::Totals;
 use super::room::Limits;
 
-/// Most settled messages that are kept: each is in every snapshot.
+/// The maximum number of settled messages retained, since each is in every snapshot.
 const SETTLED_MAX: usize = 20_000;
 
-/// Times for which settled messages stay.
+/// How long settled messages are retained.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Keep {
-    /// Time for successful messages, milliseconds. During it, the log knows their ids again.
+    /// Retention of successful messages, in milliseconds. During it, the log recognizes their ids
+    /// as duplicates.
     pub done_ms: u64,
-    /// Time for failed messages, milliseconds. During it, they can be redriven.
+    /// Retention of failed messages, in milliseconds. During it, they can be redriven.
     pub failed_ms: u64,
 }
 
 impl Keep {
-    /// Returns the times when all groups together hold so much. Successes go first, and failures
-    /// before new messages are refused.
+    /// Returns the retention given the total usage of all groups. Successes are evicted first, then
+    /// failures, before new messages are rejected.
     #[must_use]
     pub fn within(self, totals: &Totals, limits: Limits) -> Self {
-        // The queues of one account may take half.
+        // The queues of one account may use half.
         let forget_done = totals.bytes > limits.bytes / 8 * 5 || totals.done > SETTLED_MAX;
-        // While a quarter is free, no account's messages are refused for lack of room. Successes
-        // may stay: where messages are worked off there always are some.
+        // While a quarter is free, no account's messages are rejected for lack of space. Successes
+        // may stay: there are always some wherever messages are being processed.
         let forget_failed = totals.bytes > limits.bytes / 4 * 3 || totals.failed > SETTLED_MAX;
         let unless = |forget, keep: u64| if forget { 0 } else { keep };
         Self {
@@ -34,8 +35,8 @@ impl Keep {
 }
 
 impl Totals {
-    /// Whether the log is half empty. Messages that only operators want are not kept beyond that,
-    /// so they drive out no failed events.
+    /// Whether the log is half empty. Messages that only operators need are not retained beyond
+    /// that, so they do not evict failed events.
     pub fn is_half_empty(&self, limits: Limits) -> bool {
         self.bytes <= limits.bytes / 2 && self.failed <= SETTLED_MAX / 2
     }

@@ -13,20 +13,20 @@ use crate::store::{Body, Key};
 pub struct Target {
     /// The owner.
     pub account: AccountId,
-    /// The service with the kind, and the name, as in the store of documents.
+    /// The service with the kind, and the name, as in the document store.
     pub key: Key,
 }
 
 /// A message of the log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Message {
-    /// Index of the log's record that brought it: unique in the group, in order of acceptance.
+    /// Index of the log record that appended it: unique in the group, in order of acceptance.
     pub number: u64,
-    /// The sender's id. The same id again is the same message.
+    /// The sender's id. A repeated id means the same message.
     pub id: String,
     /// The receiver.
     pub target: Target,
-    /// Details that the target's service needs beside the payload. The log does not read them.
+    /// Details that the target's service needs besides the payload. The log does not read them.
     pub details: Body,
     /// Length of the payload.
     pub payload_bytes: u32,
@@ -34,22 +34,22 @@ pub struct Message {
     pub accepted: UnixMs,
     /// Attempts so far.
     pub progress: Progress,
-    /// Index of the record that made the newest lease; zero before the first.
+    /// Index of the record that created the newest lease; zero before the first.
     pub epoch: u64,
-    /// The present state.
+    /// The current state.
     pub phase: Phase,
-    /// The terms of a queue, if the target is one.
+    /// The queue-specific settings, if the target is a queue.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub terms: Option<Terms>,
     /// Time of the first lease of a queue's message.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub first_leased: Option<UnixMs>,
-    /// The latest attempts that did not end the message.
+    /// The latest attempts that did not settle the message.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub tried: Vec<Tried>,
 }
 
-/// The attempts of a message that are kept, and the bytes of the text of each. Together they take
+/// The number of attempts retained per message, and the bytes of each one's text. Together they use
 /// no more than an entry without them.
 const TRIED_MAX: usize = 4;
 const TRIED_MAX_BYTES: usize = 128;
@@ -57,10 +57,10 @@ const TRIED_MAX_BYTES: usize = 128;
 /// The attempts of a message.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Progress {
-    /// Start of the message's age: its acceptance, or the last redrive.
+    /// The time from which the message's age is counted: its acceptance, or the last redrive.
     pub counted_from: UnixMs,
-    /// Attempts that count, the present one included. They are counted before the message is handed
-    /// out, so that a message which takes its consumer down comes to an end too.
+    /// Attempts that count, the current one included. They are counted before the message is handed
+    /// out, so that a message that crashes its consumer eventually fails too.
     pub attempts: u32,
     /// Attempts that did not count since the last one that did.
     #[serde(rename = "setbacks")]
@@ -77,8 +77,8 @@ impl Progress {
         }
     }
 
-    /// Returns the progress after an attempt. Each lease counts one attempt, which is taken back if
-    /// it does not count.
+    /// Returns the progress after an attempt. Each lease counts one attempt, which is undone if it
+    /// does not count.
     #[must_use]
     pub fn after(self, counts: bool) -> Self {
         if counts {
@@ -103,39 +103,39 @@ pub enum Phase {
         /// Time from which it can be leased.
         due: UnixMs,
     },
-    /// A consumer has the message.
+    /// A consumer holds the message.
     Leased {
         /// The consumer.
         holder: NodeId,
-        /// Time from which another consumer can have it.
+        /// Time from which another consumer can lease it.
         until: UnixMs,
     },
-    /// The message is worked off or given up.
+    /// The message was processed or abandoned.
     Settled {
-        /// Time of the end.
+        /// Completion time.
         at: UnixMs,
-        /// The end of the message.
+        /// The message's outcome.
         end: End,
-        /// Whether it failed. The payload of a failed message is kept, for a redrive.
+        /// Whether it failed. The payload of a failed message is retained, for a redrive.
         failed: bool,
     },
 }
 
-/// An attempt after which there is another one, for operators.
+/// An attempt that was followed by a retry, recorded for operators.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tried {
-    /// Time of its end.
+    /// When it finished.
     pub at: UnixMs,
-    /// The end of the attempt.
+    /// The attempt's outcome.
     pub end: String,
 }
 
-/// The end of a message, for operators.
+/// A message's final outcome, for operators.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum End {
-    /// The sender's service knows of the end, which had this reason.
+    /// The sender's service was notified of the outcome, which had this reason.
     Delivered(String),
-    /// The message ended without a report to any service.
+    /// The message was settled without a report to any service.
     Dropped,
 }
 
@@ -159,7 +159,7 @@ impl Message {
         !matches!(self.phase, Phase::Settled { failed: false, .. })
     }
 
-    /// Returns the bytes that the message takes of the log's limit.
+    /// Returns the bytes that the message counts against the log's limit.
     pub fn bytes(&self) -> u64 {
         let payload = if self.needs_payload() {
             u64::from(self.payload_bytes)
@@ -169,7 +169,7 @@ impl Message {
         Self::bytes_of(&self.details, payload)
     }
 
-    /// Returns the bytes that a message takes with these details and a payload of so many bytes.
+    /// Returns the bytes that a message uses, given its details and payload size.
     pub(super) fn bytes_of(details: &Body, payload: u64) -> u64 {
         MESSAGE_ENTRY_BYTES + details.len() as u64 + payload
     }
@@ -182,7 +182,7 @@ impl Message {
         }
     }
 
-    /// Notes the end of an attempt.
+    /// Records an attempt's outcome.
     fn note(&mut self, at: UnixMs, end: &str) {
         if self.tried.len() >= TRIED_MAX {
             self.tried.remove(0);
@@ -191,8 +191,8 @@ impl Message {
         self.tried.push(Tried { at, end });
     }
 
-    /// Takes a step of the record `index`. Returns false if the step is not one from the present
-    /// phase.
+    /// Applies a step from the log record `index`. Returns false if the step is not valid in the
+    /// current phase.
     pub(super) fn take(&mut self, step: &Step, index: u64, now: UnixMs) -> bool {
         let is_due = self.due().is_some_and(|due| due <= now);
         match (step, &self.phase) {

@@ -1,4 +1,4 @@
-//! The message log: messages that one service keeps for another until they are worked off. A
+//! The message log: messages that one service stores for another until they are processed. A
 //! message has a target, and the log reads nothing else of it. So a new service needs no new
 //! command.
 //!
@@ -12,15 +12,16 @@
 //!                    +------------------------------------------ Settled ---- Step::Forget ---> deleted
 //! ```
 //!
-//! A [`Group`] is the state on which several controllers agree. Its `apply` knows messages, leases
-//! and nothing of fairness, order or retention: the leader chooses messages by [`RoundRobin`] and
-//! [`Keep`], and the log has its choice. Such a rule can change without a new command.
+//! A [`Group`] is the state that several controllers replicate. Its `apply` knows about messages
+//! and leases, but nothing about fairness, order or retention: the leader chooses messages by
+//! [`RoundRobin`] and [`Keep`], and the log records its choice. Such a rule can change without a
+//! new command.
 //!
-//! Messages of queues also have [`Terms`]: their last time, their group, which keeps its order, and
-//! an id for deduplication. `Step::Delete` removes them.
+//! Messages of queues also have [`Terms`]: an expiry time, an ordering group, and a deduplication
+//! id. `Step::Delete` removes them.
 //!
 //! Each lease has an epoch. A step under an earlier epoch changes nothing, so a consumer that was
-//! thought lost can do no harm.
+//! presumed dead can do no harm.
 
 mod command;
 mod group;

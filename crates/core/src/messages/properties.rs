@@ -1,4 +1,4 @@
-//! Properties of all histories: consumers are slow, get lost, or repeat their steps.
+//! Properties of all histories: consumers are slow, crash, or repeat their steps.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,16 +14,16 @@ const KEEP: Keep = Keep {
     failed_ms: 2_000,
 };
 
-/// The next event of a history. Numbers choose among the present messages and leases.
+/// The next event of a history. Numbers choose among the current messages and leases.
 #[derive(Clone, Debug)]
 enum Act {
     Append(usize),
     Lease(usize),
-    /// A consumer takes a step under a lease that it was given at some time.
+    /// A consumer applies a step under a lease that it was given at some time.
     Say(usize, Step),
     /// A consumer repeats the same step.
     SayAgain(usize),
-    /// Another controller proposes a lease that the leader made already.
+    /// Another controller proposes a lease that the leader already granted.
     LeaseAgain(usize),
     Redrive(usize),
     Forget,
@@ -56,14 +56,14 @@ fn acts() -> impl Strategy<Value = Vec<Act>> {
 #[derive(Default)]
 struct World {
     log: Log,
-    /// The same commands, applied to a group that is written and read between them.
+    /// The same commands, applied to a group that is serialized and deserialized between them.
     twin: Log,
     order: RoundRobin,
     now: u64,
-    /// Leases with their ends, as consumers know them.
+    /// Leases with their expiry times, as consumers know them.
     given: Vec<(Message, UnixMs)>,
     said: Vec<Change>,
-    /// Ids of messages that were kept and not forgotten.
+    /// Ids of messages that were stored and not yet removed.
     promised: BTreeSet<String>,
 }
 
@@ -144,7 +144,7 @@ impl World {
         }
     }
 
-    /// Whether a lease was ended by its own consumer.
+    /// Whether a lease was released by its own consumer.
     fn is_over(&self, given: &Message) -> bool {
         let ended = |said: &Change| {
             said.lease == given.lease_id() && !matches!(said.step, Step::Hold { .. })
@@ -176,7 +176,7 @@ impl World {
     fn forget(&mut self) {
         let outdated = self.log.group.outdated(KEEP, 9, UnixMs(self.now));
         for lease in outdated {
-            // Invariant: no message is forgotten before it is settled and past its time.
+            // Invariant: no message is removed before it is settled and past its retention.
             let message = self.log.group.message(lease.number).expect("kept").clone();
             let Phase::Settled { at, failed, .. } = message.phase else {
                 panic!("lost: {message:?}")
@@ -197,7 +197,8 @@ impl World {
         assert_eq!(group.index, Index::of(group.messages()));
     }
 
-    /// Same commands give the same state, also when it is written and read in between.
+    /// The same commands produce the same state, even if it is serialized and deserialized in
+    /// between.
     fn check_twin(&mut self) {
         let json = serde_json::to_string(&self.twin.group).expect("JSON");
         self.twin.group = serde_json::from_str(&json).expect("JSON");

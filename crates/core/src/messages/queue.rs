@@ -1,7 +1,7 @@
-//! The rules for messages of queues: their terms, the order within a group, and the counts.
+//! The rules for queue messages: their settings, ordering within a group, and counts.
 //!
-//! The messages of a group are handed out in order. While a consumer has some of them, it is given
-//! no later ones. The group that waits for longest is first.
+//! The messages of a group are delivered in order. While a consumer holds some of them, no later
+//! ones are delivered. The group that has waited longest goes first.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,11 +14,11 @@ use super::round_robin::Want;
 use crate::ids::UnixMs;
 use crate::planted::{self, Bug};
 
-/// Time for which an id for deduplication is known. "Any messages sent with the same deduplication
-/// ID are accepted successfully but aren't delivered during the 5-minute deduplication interval."
+/// How long a deduplication id is retained. "Any messages sent with the same deduplication ID are
+/// accepted successfully but aren't delivered during the 5-minute deduplication interval."
 const UNIQUE_MS: u64 = 300_000;
 
-/// The terms on which a queue keeps a message.
+/// The queue-specific settings of a message.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Terms {
     /// Time at which the message is deleted, if no consumer has deleted it.
@@ -26,13 +26,13 @@ pub struct Terms {
     /// The group whose messages keep their order. `None`: the queue has no order.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub group: Option<String>,
-    /// The id for deduplication, and the time until which it is known.
+    /// The deduplication id and its expiry time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unique: Option<(String, UnixMs)>,
 }
 
 impl Terms {
-    /// Returns the terms of a message that is sent now.
+    /// Returns the settings for a message that is sent now.
     pub fn new(now: UnixMs, keep_ms: u64, group: Option<String>, unique: Option<String>) -> Self {
         let after = |ms: u64| UnixMs(now.0.saturating_add(ms));
         Self {
@@ -43,12 +43,12 @@ impl Terms {
     }
 }
 
-/// The numbers of a queue's messages.
+/// A queue's message counts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
     /// Messages that can be leased.
     pub visible: usize,
-    /// Messages that consumers have.
+    /// Messages leased to consumers.
     pub leased: usize,
     /// Messages that are not due yet.
     pub delayed: usize,
@@ -59,7 +59,7 @@ pub struct Counts {
 pub(super) struct Line {
     /// All messages by the time from which they can be leased.
     pub(super) due: ByTime,
-    /// Leased messages by the end of the lease.
+    /// Leased messages by lease expiry.
     leases: ByTime,
     /// The messages of each group by number, with their ranks.
     groups: BTreeMap<String, BTreeMap<u64, u64>>,
@@ -68,7 +68,7 @@ pub(super) struct Line {
 }
 
 impl Line {
-    /// Adds an open message as it is now.
+    /// Indexes an open message in its current state.
     pub(super) fn place(&mut self, message: &Message) {
         let number = message.number;
         if let Some(due) = message.due() {
@@ -77,12 +77,12 @@ impl Line {
         if let Phase::Leased { until, .. } = message.phase {
             self.leases.insert((until, number));
         }
-        // A group that was just served is behind the others.
+        // A group that was just served goes behind the others.
         let rank = number.max(message.epoch);
         self.change_group(message, |group| group.insert(number, rank));
     }
 
-    /// Takes out an open message as it was until now.
+    /// Removes the index entries for an open message's previous state.
     pub(super) fn displace(&mut self, message: &Message) {
         let number = message.number;
         if let Some(due) = message.due() {
@@ -131,7 +131,7 @@ impl Line {
 }
 
 impl Group {
-    /// Returns due messages of a target, in the order in which they are to be handed out.
+    /// Returns due messages of a target, in delivery order.
     pub(super) fn next_of(&self, target: &Target, want: &Want, now: UnixMs) -> Vec<&Message> {
         let Some(line) = self.index.target(target) else {
             return Vec::new();
@@ -160,13 +160,13 @@ impl Group {
         next.take(want.count).collect()
     }
 
-    /// Returns the numbers of a target's open messages.
+    /// Returns the counts of a target's open messages.
     pub fn counts(&self, target: &Target, now: UnixMs) -> Counts {
         let line = self.index.target(target);
         line.map(|line| line.counts(now)).unwrap_or_default()
     }
 
-    /// Whether consumers have so many messages of a target, or more.
+    /// Whether at least `count` messages of a target are leased.
     pub fn has_leased(&self, target: &Target, count: usize, now: UnixMs) -> bool {
         let line = self.index.target(target);
         line.is_some_and(|line| line.leases.len() >= count && line.counts(now).leased >= count)
@@ -181,7 +181,7 @@ impl Group {
         numbers.filter_map(|number| self.message(number)).collect()
     }
 
-    /// Returns the message with an id for deduplication that is still known.
+    /// Returns the message with the same deduplication id, if that id has not expired.
     pub(super) fn twin(&self, terms: Option<&Terms>, now: UnixMs) -> Option<&Message> {
         let (id, _) = terms?.unique.as_ref()?;
         let range = (id.clone(), 0)..=(id.clone(), u64::MAX);
@@ -192,7 +192,7 @@ impl Group {
 }
 
 impl Message {
-    /// Whether the id for deduplication is known at a time.
+    /// Whether the deduplication id is still retained at a given time.
     pub(super) fn is_known(&self, now: UnixMs) -> bool {
         let unique = self.terms.as_ref().and_then(|terms| terms.unique.as_ref());
         unique.is_some_and(|(_, until)| *until > now)
@@ -254,7 +254,7 @@ mod tests {
         assert!(delete(&mut log, &first[0], true, 1));
         assert_eq!(ids(&receive(&mut log, 9, 1)), ["b/1", "b/2", "c/1"]);
         assert!(receive(&mut log, 9, 29).is_empty(), "all groups are taken");
-        // A lease that is over cannot end the message of a group.
+        // An expired lease cannot delete a message that belongs to a group.
         assert!(!delete(&mut log, &first[1], true, 30));
         assert_eq!(ids(&receive(&mut log, 9, 30)), ["a/2", "a/3"]);
         assert_eq!(ids(&receive(&mut log, 1, 31)), ["b/1"]);

@@ -1,4 +1,4 @@
-//! The limits of the message log, and the room that they leave for one more message.
+//! The limits of the message log, and the capacity that they leave for one more message.
 
 use std::ops::Add;
 
@@ -7,16 +7,16 @@ use serde::{Deserialize, Serialize};
 use super::command::Refusal;
 use crate::limits::{MESSAGE_LOG_BYTES_DEFAULT, MESSAGES_PER_TARGET_DEFAULT};
 
-/// Each kind of targets in an account is guaranteed the log's bytes divided by this number, unless
-/// the log is full. By default that is 2 MiB, more than the largest message.
+/// Each target kind in an account is guaranteed the log's bytes divided by this number, unless the
+/// log is full. By default that is 2 MiB, more than the largest message.
 const GUARANTEED_DIVISOR: u64 = 128;
 
 /// Limits of the log, all groups together.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// Most messages of one target that wait or are leased.
+    /// The maximum number of queued or leased messages per target.
     pub per_target: u32,
-    /// Most bytes of messages and their payloads.
+    /// The maximum total bytes of messages and their payloads.
     pub bytes: u64,
 }
 
@@ -29,14 +29,14 @@ impl Default for Limits {
     }
 }
 
-/// Bytes that groups hold.
+/// The byte usage of groups.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Held {
     /// Bytes of all messages.
     pub bytes: u64,
     /// Bytes of one account's open messages.
     pub of_account: u64,
-    /// Bytes of the account's open messages for one kind of targets.
+    /// Bytes of the account's open messages for one target kind.
     pub of_kind: u64,
     /// Bytes of the messages of all queues of the account.
     pub of_queues: u64,
@@ -58,22 +58,23 @@ impl Add for Held {
     }
 }
 
-/// Room of one group for a message. The proposer fixes it, as only a controller knows all groups.
+/// One group's capacity for a message. The proposer computes it, as only a controller knows all
+/// groups.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Room {
-    /// Most messages of the target that wait or are leased, the new one included.
+    /// The maximum number of queued or leased messages for the target, including the new one.
     pub messages: u32,
-    /// Most bytes of the group, the new message included.
+    /// The maximum bytes of the group, including the new message.
     pub bytes: u64,
 }
 
 impl Limits {
-    /// The room in a group that holds `here`, beside groups that hold `elsewhere`, for a message of
-    /// so many bytes.
+    /// Returns the capacity for a message of the given size in a group that uses `here`, while the
+    /// other groups use `elsewhere`.
     ///
-    /// An account's open messages may take three times the free bytes and no more. So there is room
-    /// for other accounts, however slow its consumers are (dynamic thresholds of shared buffers:
-    /// Choudhury and Hahne, 1998). A kind of targets with few bytes is exempt, so a flood of event
+    /// An account's open messages may use at most three times the free bytes. So there is room for
+    /// other accounts, however slow its consumers are (dynamic thresholds of shared buffers:
+    /// Choudhury and Hahne, 1998). A target kind with few bytes is exempt, so a flood of event
     /// invocations does not stop the account's schedules, alarms and queues.
     pub fn room(&self, here: Held, elsewhere: Held, bytes: u64) -> Result<Room, Refusal> {
         let all = here + elsewhere;
@@ -92,10 +93,11 @@ impl Limits {
         })
     }
 
-    /// Checks that queues leave room for all else when one gets a message of so many bytes.
+    /// Checks that queues leave room for everything else when one receives a message of the given
+    /// size.
     ///
-    /// All queues of an account may take the free bytes and no more: half of the log, if nothing
-    /// else is there. One queue may take half of the free bytes, so that the others have room.
+    /// All queues of an account may use at most the free bytes: half of the log, if nothing else is
+    /// there. One queue may use half of the free bytes, so that the others have room.
     pub fn check_queue(&self, held: Held, bytes: u64) -> Result<(), Refusal> {
         let free = self.bytes.saturating_sub(held.bytes);
         for (taken, most) in [(held.of_queue, free / 2), (held.of_queues, free)] {
@@ -111,8 +113,8 @@ impl Limits {
 mod tests {
     use super::*;
 
-    /// Fills two groups in order until a message of an account is refused. Returns the number of
-    /// messages taken.
+    /// Fills two groups in order until a message of an account is rejected. Returns the number of
+    /// messages accepted.
     fn fill(groups: &mut [Held; 2]) -> u64 {
         let limits = Limits {
             bytes: 4_000,

@@ -1,6 +1,6 @@
 //! The order in which a group's leader hands out due messages: one of each account in turn, and
 //! within an account one of each target in turn. So neither a busy account nor a busy target delays
-//! others by more than a round. Within a target the message that is due for longest is first.
+//! others by more than a round. Within a target the message that has been due longest goes first.
 
 use std::collections::btree_set::Range;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -13,23 +13,23 @@ use super::message::{Message, Target};
 use crate::ids::{AccountId, UnixMs};
 use crate::store::Key;
 
-/// The messages that a consumer asks for.
+/// The messages that a consumer requests.
 #[derive(Clone, Debug, Default)]
 pub struct Want {
     /// Service and kind of the targets.
     pub kind: String,
-    /// Targets with messages that the consumer cannot take now.
+    /// Targets with messages that the consumer cannot accept now.
     pub skip: BTreeSet<Target>,
-    /// The only target, whatever `kind` and `skip` are.
+    /// The only target, regardless of `kind` and `skip`.
     pub only: Option<Target>,
     /// Numbers of messages of the only target that other consumers are getting now.
     pub except: BTreeSet<u64>,
-    /// Most messages.
+    /// The maximum number of messages.
     pub count: usize,
 }
 
-/// The target that was served last, so that the next consumer goes on after it. A new leader begins
-/// anew.
+/// The target that was served last, so that the next consumer continues after it. A new leader
+/// starts over.
 #[derive(Clone, Debug, Default)]
 pub struct RoundRobin {
     account: Option<AccountId>,
@@ -40,7 +40,7 @@ pub struct RoundRobin {
 /// Due messages of one target.
 type Due<'a> = Peekable<Range<'a, (UnixMs, u64)>>;
 
-/// Returns the whole map, beginning after a key.
+/// Returns the whole map, starting after a key.
 fn after<'a, K: Ord, V>(
     map: &'a BTreeMap<K, V>,
     key: Option<&K>,
@@ -71,7 +71,7 @@ impl RoundRobin {
             after(&index.targets, self.account.as_ref()).filter_map(|(account, keys)| {
                 let keys = after(keys, self.keys.get(account));
                 let due = keys.filter_map(|(key, queue)| due(want, account, key, &queue.due, now));
-                // No more targets than messages are served.
+                // At most as many targets as messages are served.
                 let due: VecDeque<_> = due.take(want.count).collect();
                 (!due.is_empty()).then_some((account, due))
             });
@@ -95,7 +95,7 @@ impl RoundRobin {
     }
 }
 
-/// Returns the due messages of a target, if there are any and they are wanted.
+/// Returns the due messages of a target, if there are any and they match the request.
 fn due<'a>(
     want: &Want,
     account: &AccountId,

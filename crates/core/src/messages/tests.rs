@@ -29,7 +29,7 @@ impl Log {
         self.group.apply(self.index, command)
     }
 
-    /// Takes steps of messages under their newest leases. Returns whether each was taken.
+    /// Applies steps to messages under their newest leases. Returns whether each was applied.
     pub(super) fn change(&mut self, changes: Vec<Change>, now: u64) -> Vec<bool> {
         let now = UnixMs(now);
         match self.apply(Command::Change { changes, now }) {
@@ -160,7 +160,7 @@ fn under_a_lease_that_another_consumer_has_nothing_changes() {
     let (mut log, mut order) = (Log::default(), RoundRobin::default());
     log.apply(append("a", "1/f", 0, 9));
     let first = log.lease(&mut order, 1, 0)[0].lease_id();
-    // No other consumer has the message, although the lease is over.
+    // No other consumer holds the message, although the lease has expired.
     let late = |step| vec![Change { lease: first, step }];
     let hold = |until| Step::Hold {
         until: UnixMs(until),

@@ -12,8 +12,8 @@ use super::{MINUTE_S, Metric, NO_UNIT, Point, Stats};
 const DIMENSIONS_MAX: usize = 30;
 /// "MUST NOT contain more than 100" metrics, and no more values of one.
 const VALUES_MAX: usize = 100;
-/// The most metrics of a line. A short line may name many metrics for many sets of dimensions. The
-/// limit is Hearth's own.
+/// The maximum number of metrics per line. A short line may name many metrics for many sets of
+/// dimensions. The limit is Hearth's own.
 const METRICS_MAX: usize = 1_000;
 
 #[derive(Deserialize)]
@@ -49,7 +49,7 @@ fn document(line: &[u8]) -> Option<&[u8]> {
     parts.any(|part| part == b"_aws").then_some(document)
 }
 
-/// Whether CloudWatch takes a text as a name or as the value of a dimension.
+/// Whether CloudWatch accepts a text as a name or as the value of a dimension.
 pub fn is_name(text: &str, max: usize) -> bool {
     (1..=max).contains(&text.len()) && !text.contains(char::is_control)
 }
@@ -71,7 +71,7 @@ pub fn read(line: &[u8]) -> Vec<Point> {
     points
 }
 
-/// Returns the values of a member: a number or some numbers.
+/// Returns a field's values: a number or an array of numbers.
 fn stats(value: Option<&Value>) -> Option<Stats> {
     let mut all = Stats::default();
     let mut add = |value: &Value| {
@@ -90,7 +90,7 @@ fn stats(value: Option<&Value>) -> Option<Stats> {
 
 impl Directive {
     fn read(&self, members: &Map<String, Value>, at_s: u64, points: &mut Vec<Point>) {
-        // The namespaces of services are theirs alone.
+        // Service namespaces are reserved.
         if !is_name(&self.namespace, 255) || self.namespace.starts_with("AWS/") {
             return;
         }

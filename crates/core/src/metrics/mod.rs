@@ -1,5 +1,5 @@
 //! Metrics in the sense of CloudWatch: series of numbers with a namespace, a name and dimensions.
-//! Nodes count them, workers keep them, and gateways merge the answers of all workers.
+//! Nodes count them, workers store them, and gateways merge the responses of all workers.
 //!
 //! - [`Stats`]: the values of a metric in a span of time.
 //! - [`Table`]: counted values in memory, until they are written.
@@ -21,7 +21,7 @@ pub const MINUTE_S: u64 = 60;
 /// The unit of values without one.
 pub const NO_UNIT: &str = "None";
 
-/// The identity of a metric. Two metrics with other dimensions are different metrics.
+/// The identity of a metric. Two metrics with different dimensions are different metrics.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Metric {
     /// The namespace, such as `AWS/Lambda`.
@@ -33,15 +33,15 @@ pub struct Metric {
 }
 
 impl Metric {
-    /// Returns the metric as one text. The texts of a namespace are neighbours in a sorted list,
-    /// and so are those of a name.
+    /// Returns the metric as a single string. Keys with the same namespace sort next to each other,
+    /// and so do those with the same name.
     pub fn key(&self) -> String {
-        // Texts can always be written as JSON.
+        // Strings always serialize to JSON.
         let dimensions = serde_json::to_string(&self.dimensions).unwrap_or_default();
         format!("{}\n{}\n{dimensions}", self.namespace, self.name)
     }
 
-    /// Returns the metric of a key.
+    /// Parses a metric from its key.
     pub fn of_key(key: &str) -> Option<Self> {
         let (namespace, rest) = key.split_once('\n')?;
         let (name, dimensions) = rest.split_once('\n')?;
@@ -66,19 +66,19 @@ pub struct Point {
     pub stats: Stats,
 }
 
-/// A metric that a query wants, with the length of its periods in seconds.
+/// A metric that a query requests, with its period length in seconds.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Wanted {
     /// The metric.
     pub metric: Metric,
     /// The length of a period in seconds.
     pub period_s: u64,
-    /// Whether the answer needs the distribution of the values, as percentiles do.
+    /// Whether the response needs the distribution of the values, as percentiles do.
     #[serde(default)]
     pub has_distribution: bool,
 }
 
-/// A question for the values of some metrics.
+/// A query for the values of some metrics.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Query {
     /// The metrics.
@@ -87,12 +87,12 @@ pub struct Query {
     pub from_s: u64,
     /// The second after the last one.
     pub to_s: u64,
-    /// The begin of some period. The others follow from it.
+    /// The start of any one period. The others are aligned to it.
     pub origin_s: u64,
 }
 
 impl Query {
-    /// Returns the begin of the period with a time.
+    /// Returns the start of the period that contains a time.
     pub fn period_of(&self, at_s: u64, period_s: u64) -> u64 {
         let period_s = period_s.max(1);
         let origin_s = self.origin_s % period_s;
@@ -101,14 +101,14 @@ impl Query {
     }
 }
 
-/// The values of a wanted metric in one period.
+/// The values of a requested metric in one period.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Row {
-    /// The place of the metric in the query.
+    /// The index of the metric in the query.
     pub index: usize,
     /// The unit of the values.
     pub unit: String,
-    /// The begin of the period, seconds since 1970.
+    /// The start of the period, seconds since 1970.
     pub at_s: u64,
     /// The values.
     pub stats: Stats,
@@ -131,25 +131,25 @@ pub fn merge(rows: impl IntoIterator<Item = Row>) -> Vec<Row> {
     .collect()
 }
 
-/// A question for the metrics that exist.
+/// A query that lists existing metrics.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Listing {
-    /// The namespace, if only one is wanted.
+    /// Only this namespace, if set.
     pub namespace: Option<String>,
-    /// The name, if only one is wanted.
+    /// Only this name, if set.
     pub name: Option<String>,
     /// The dimensions that a metric must have, each with any value or the given one.
     pub dimensions: Vec<(String, Option<String>)>,
     /// The metrics must have values of this time or later, seconds since 1970.
     pub since_s: u64,
-    /// The key of the last metric that is known already.
+    /// The key of the last metric already returned.
     pub after: String,
-    /// The most metrics of the answer.
+    /// The maximum number of metrics in the response.
     pub limit: usize,
 }
 
 impl Listing {
-    /// Whether the answer may have a metric.
+    /// Whether a metric matches the query.
     pub fn includes(&self, metric: &Metric) -> bool {
         let is = |wanted: &Option<String>, value: &str| {
             wanted.as_ref().is_none_or(|wanted| wanted == value)

@@ -3,16 +3,16 @@
 
 use serde::{Deserialize, Serialize};
 
-/// The ratio between the limits of two neighbouring bins. A value differs from its bin by at most
+/// The ratio between the bounds of two neighbouring bins. A value differs from its bin by at most
 /// one percent.
 const RATIO: f64 = 1.02;
 /// The number that is added to the exponents of bins, so that zero stands for the value 0. No
 /// exponent of a finite number is as large.
 const OFFSET: i32 = 40_000;
-/// The most bins of a distribution. Beyond that, the lowest bins are joined.
+/// The maximum number of bins in a distribution. Beyond that, the lowest bins are merged.
 const BINS_MAX: usize = 512;
 
-/// The number of values that are near to each other.
+/// A histogram bin: the count of values that are close to each other.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Bin {
     /// A value in the middle of them.
@@ -21,7 +21,7 @@ pub struct Bin {
     pub count: f64,
 }
 
-/// The values of a metric in a span of time. The short names are those of stored values.
+/// The values of a metric in a span of time. The short names are used in storage.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Stats {
     /// The number of values.
@@ -76,8 +76,8 @@ impl Stats {
         }
     }
 
-    /// Returns the statistics of values that are not known themselves. They have no percentiles,
-    /// unless all values are equal.
+    /// Returns a statistic set, whose individual values are unknown. It has no percentiles, unless
+    /// all values are equal.
     pub fn of_set(count: f64, sum: f64, (min, max): (f64, f64)) -> Self {
         Self {
             count,
@@ -88,11 +88,11 @@ impl Stats {
         }
     }
 
-    /// Whether CloudWatch takes the values: "Values must be in the range of -2^360 to 2^360."
+    /// Whether CloudWatch accepts the values: "Values must be in the range of -2^360 to 2^360."
     pub fn is_valid(&self) -> bool {
         let largest = 2_f64.powi(360);
         let all = [self.count, self.sum, self.min, self.max];
-        // Comparisons with a value that is no number are false.
+        // Comparisons with NaN are false.
         all.iter().all(|value| value.abs() <= largest) && self.count >= 0.0 && self.min <= self.max
     }
 
@@ -158,8 +158,7 @@ impl Stats {
         self
     }
 
-    /// Returns the distribution, the lowest bin first. `None`: some values are not known
-    /// themselves.
+    /// Returns the distribution, the lowest bin first. `None`: some individual values are unknown.
     pub fn distribution(&self) -> Option<Vec<Bin>> {
         let bins = self.filled();
         let known: f64 = bins.iter().map(|(_, count)| count).sum();

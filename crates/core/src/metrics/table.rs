@@ -1,4 +1,4 @@
-//! Counted values in memory, until they are written.
+//! An in-memory buffer of metric values that have not been written yet.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use crate::ids::AccountId;
 /// The account, the metric as text, and the unit of the values.
 pub type Key = (AccountId, String, String);
 
-/// The memory of a value besides the text of its metric, to some bytes.
+/// The approximate memory of a value, besides its metric's text.
 const VALUE_BYTES: usize = 200;
 
 /// The values of metrics by account, metric, unit and time.
@@ -19,7 +19,7 @@ pub struct Table {
 }
 
 impl Table {
-    /// The most memory of values that wait to be written. The limit is Hearth's own.
+    /// The maximum memory for values that wait to be written. The limit is Hearth's own.
     pub const BYTES_MAX: usize = 64 << 20;
 
     /// Adds values. Returns `false` if there is no room for them.
@@ -63,7 +63,7 @@ impl Table {
         taken
     }
 
-    /// Returns the values that a query wants.
+    /// Returns the values that a query requests.
     pub fn read(&self, account: &AccountId, query: &Query) -> Vec<Row> {
         let mut rows = Vec::new();
         for (index, wanted) in query.wanted.iter().enumerate() {
@@ -84,7 +84,7 @@ impl Table {
         merge(rows)
     }
 
-    /// Returns the metrics that a question is about, sorted by their keys.
+    /// Returns the metrics that match a query, sorted by their keys.
     pub fn list(&self, account: &AccountId, listing: &Listing) -> Vec<Metric> {
         let from = (account.clone(), listing.after.clone(), String::new());
         let series = self.series.range(from..);

@@ -1,8 +1,8 @@
-//! Blocks of IP addresses, such as `10.0.0.0/24`.
+//! CIDR blocks, such as `10.0.0.0/24`.
 
 use core::net::IpAddr;
 
-/// A block of addresses.
+/// A CIDR block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Block {
     network: IpAddr,
@@ -11,10 +11,10 @@ pub(super) struct Block {
 }
 
 impl Block {
-    /// Reads a block.
+    /// Parses a block.
     ///
     /// # Errors
-    /// The reason in AWS's words.
+    /// The reason, worded as by AWS.
     pub(super) fn read(text: &str) -> Result<Self, String> {
         let mut parts = text.split('/');
         let (Some(network), Some(bits), None) = (parts.next(), parts.next(), parts.next()) else {
@@ -35,7 +35,7 @@ impl Block {
         }
     }
 
-    /// Whether a text is an address of the block.
+    /// Whether a string is an IP address within the block.
     pub(super) fn has(&self, text: &str) -> bool {
         let is_same = |one: u128, other: u128, width: u32| {
             let rest = width.saturating_sub(self.bits);

@@ -1,5 +1,5 @@
-//! The index of patterns. Most patterns name a text that a matching event must have in some field.
-//! So an event is compared with those patterns alone whose text it has.
+//! An index of patterns. Most patterns require a specific string in some field, so an event is
+//! compared only with the patterns whose string it contains.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,21 +7,21 @@ use serde_json::Value;
 
 use super::{Condition, Event, Pattern, Test};
 
-/// A field of an event by its path, and its text. The text is absent if any value will do.
+/// An event field's path and its string value. The value is absent if any value matches.
 type Sign = (String, Option<String>);
 
-/// Patterns by the signs of the events that they may match. Each pattern has a number.
+/// Patterns by the index keys of the events that they may match. Each pattern has a number.
 #[derive(Debug, Default)]
 pub struct Index {
     by_sign: BTreeMap<Sign, Vec<usize>>,
-    /// Patterns without a sign.
+    /// Patterns without an index key.
     others: Vec<usize>,
-    /// The length of the longest path of a sign, in bytes.
+    /// The length of the longest path in an index key, in bytes.
     longest: usize,
 }
 
 impl Index {
-    /// Makes the index of some patterns. The number of a pattern is its place.
+    /// Builds the index for some patterns. A pattern's number is its position.
     pub fn new<'a>(patterns: impl IntoIterator<Item = &'a Pattern>) -> Self {
         let all: Vec<_> = patterns
             .into_iter()
@@ -33,7 +33,7 @@ impl Index {
         }
         let mut index = Self::default();
         for (number, sets) in all.iter().enumerate() {
-            // The rarest signs leave out most patterns.
+            // The rarest keys exclude the most patterns.
             let cost = |set: &&Vec<Sign>| -> usize { set.iter().map(|sign| counts[sign]).sum() };
             let Some(best) = sets.iter().min_by_key(cost) else {
                 index.others.push(number);
@@ -59,7 +59,7 @@ impl Index {
         found
     }
 
-    /// Collects the known signs of a value. A set, because a list may repeat a sign many times.
+    /// Collects the indexed keys of a value. A set, because a list may repeat a key many times.
     fn find<'s>(&'s self, value: &Value, path: &mut String, found: &mut BTreeSet<&'s Sign>) {
         // Copies of a very long path for each of its values would take seconds.
         if path.len() > self.longest {
@@ -91,7 +91,7 @@ impl Index {
     }
 }
 
-/// Returns sets of signs. A matching event has at least one sign of each set.
+/// Returns sets of index keys. A matching event has at least one key from each set.
 fn signs(conditions: &[Condition], path: &str) -> Vec<Vec<Sign>> {
     let mut sets = Vec::new();
     for condition in conditions {

@@ -1,4 +1,4 @@
-//! The match of an event with a pattern.
+//! Matches events against patterns.
 
 use std::borrow::Cow;
 
@@ -7,13 +7,14 @@ use serde_json::{Map, Value};
 
 use super::{Condition, Order, Pattern, Test, Text};
 
-/// Most dots that stand for objects on the way to a value. Patterns have fewer. The limit is ours,
-/// and bounds the recursion.
+/// The maximum number of dots expanded into objects on the path to a value. Patterns have fewer.
+/// The limit is ours, and bounds the recursion.
 const DOTS_MAX: usize = 64;
-/// Most objects that the dots of a whole event become. Each takes 700 bytes. The limit is ours.
+/// The maximum number of objects created from dots in a whole event. Each takes 700 bytes. The
+/// limit is ours.
 const DOTTED_OBJECTS_MAX: usize = 8_192;
-/// Most steps of one pattern for an event, and of all patterns. A step compares a value or 16 bytes
-/// of a text. The limits are ours.
+/// The maximum number of steps of one pattern for an event, and of all patterns. A step compares a
+/// value or 16 bytes of a text. The limits are ours.
 const PATTERN_WORK_MAX: usize = 2_000_000;
 const EVENT_WORK_MAX: usize = 20_000_000;
 const STEP_BYTES: usize = 16;
@@ -50,8 +51,9 @@ fn has_dots(value: &Value) -> bool {
     }
 }
 
-/// Makes objects of the dots in names. `left` is the number of dots that may become objects. A name
-/// with more dots stays as it is, and no pattern has it. `objects` is the same for the whole event.
+/// Expands dotted names into nested objects. `left` is the number of dots that may become objects.
+/// A name with more dots stays as it is, and no pattern contains it. `objects` is the same for the
+/// whole event.
 fn without_dots(value: &Value, left: usize, objects: &mut usize) -> Value {
     match value {
         Value::Object(fields) => {
@@ -100,8 +102,8 @@ impl Pattern {
         self.matches_with_text(event, None)
     }
 
-    /// Whether an event matches that has a text in the field `text`. A condition for fields inside
-    /// of that text is never met, even if it asks for a missing field.
+    /// Whether an event matches, given that its field `text` is plain text. A condition for fields
+    /// inside of that text never matches, even if it asks for a missing field.
     ///
     /// # Errors
     /// As [`Self::matches`].
@@ -141,7 +143,7 @@ fn all(conditions: &[Condition], event: &Value, text: Option<&str>, work: &Allow
     results.find(|one| *one != Ok(true)).unwrap_or(Ok(true))
 }
 
-/// Whether an item of a list, or of a list within it, meets all conditions.
+/// Whether an item of a list, or of a list within it, matches all conditions.
 fn any_item(conditions: &[Condition], value: &Value, work: &Allowance) -> Matched {
     work.spend(1)?;
     match value {
@@ -199,8 +201,8 @@ fn is(value: &Value, test: &Test) -> bool {
     }
 }
 
-/// Whether two values are equal. Numbers are compared by value, in any notation. Whole numbers are
-/// compared to the last digit, since long ids are whole numbers.
+/// Whether two values are equal. Numbers are compared by value, in any notation. Integers are
+/// compared to the last digit, since long ids are integers.
 fn is_same(value: &Value, wanted: &Value) -> bool {
     let are_whole = [value, wanted].iter().all(|n| n.is_i64() || n.is_u64());
     match (value.as_f64(), wanted.as_f64()) {

@@ -1,7 +1,7 @@
-//! The language of event patterns, which choose events by their fields. EventBridge's rules and the
+//! The language of event patterns, which select events by their fields. EventBridge's rules and the
 //! filters of event source mappings use it. `read` has the syntax and AWS's errors, `matches`
-//! applies a pattern to an event, and `index` finds the patterns that may match an event.
-//! Source: <https://docs.aws.amazon.com/eventbridge/latest/userguide/eb-event-patterns.html>.
+//! applies a pattern to an event, and `index` finds the patterns that may match an event. Source:
+//! <https://docs.aws.amazon.com/eventbridge/latest/userguide/eb-event-patterns.html>.
 
 mod address;
 mod index;
@@ -17,18 +17,18 @@ pub use matches::Event;
 pub use read::Invalid;
 use wildcard::Wildcard;
 
-/// A pattern that was read. An event must meet all of the conditions.
+/// A parsed pattern. An event must match all of its conditions.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Pattern(Vec<Condition>);
 
 /// A condition for an object.
 #[derive(Clone, Debug, PartialEq)]
 enum Condition {
-    /// The field with this name meets one of the tests.
+    /// The field with this name passes one of the tests.
     Field(String, Vec<Test>),
-    /// The object in the field with this name meets all conditions.
+    /// The object in the field with this name matches all conditions.
     Inside(String, Vec<Condition>),
-    /// The object meets all conditions of one of the lists: `$or`.
+    /// The object matches all conditions of one of the lists: `$or`.
     Any(Vec<Vec<Condition>>),
 }
 
@@ -44,7 +44,7 @@ enum Test {
     Address(Block),
     /// The value is none of these.
     NoneOf(Vec<Value>),
-    /// The value is no text that passes one of the tests.
+    /// The value is not a string that passes one of the tests.
     NoText(Vec<Text>),
 }
 
@@ -57,7 +57,7 @@ enum Order {
     GreaterOrEqual,
 }
 
-/// A test of a text. The text of a test without regard to case is in lower case.
+/// A test of a string. For case-insensitive tests, the string is stored in lower case.
 #[derive(Clone, Debug, PartialEq)]
 enum Text {
     Prefix(String),

@@ -1,18 +1,19 @@
 //! The syntax of patterns. A pattern is an object, and its leaves are lists of the values that a
-//! field may have. The texts of errors are AWS's.
+//! field may have. The error messages are AWS's.
 
 use serde_json::{Map, Value};
 use thiserror::Error;
 
 use super::{Block, Condition, Order, Pattern, Test, Text, Wildcard};
 
-/// Greatest depth of a pattern. The limit is ours, and bounds the recursion.
+/// Maximum depth of a pattern. The limit is ours, and bounds the recursion.
 const DEPTH_MAX: usize = 64;
 
-/// The most dots of a pattern, each of which may stand for an object. The limit is ours.
+/// The maximum number of dots in a pattern, each of which may stand for an object. The limit is
+/// ours.
 const DOTS_MAX: usize = 32_768;
 
-/// The reason why a text is no pattern.
+/// Why a text is not a valid pattern.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 #[error("Event pattern is not valid. Reason: {0}")]
 pub struct Invalid(pub String);
@@ -24,10 +25,10 @@ fn wrong<T>(reason: impl Into<String>) -> Read<T> {
 }
 
 impl Pattern {
-    /// Reads a pattern.
+    /// Parses a pattern.
     ///
     /// # Errors
-    /// The text is no JSON or breaks a rule of the language.
+    /// The text is not JSON or breaks a rule of the language.
     pub fn read(text: &str) -> Result<Self, Invalid> {
         if text.matches('.').count() > DOTS_MAX {
             return wrong("The pattern has too many levels");
@@ -70,7 +71,7 @@ fn conditions(fields: &Map<String, Value>, depth: usize) -> Read<Vec<Condition>>
     fields.iter().map(condition).collect()
 }
 
-/// Makes the condition of a field. A dot in a name stands for an object inside an object.
+/// Builds the condition for a field. A dot in a name stands for an object inside an object.
 fn nested(name: &str, make: impl FnOnce(String) -> Condition) -> Condition {
     let mut names = name.rsplit('.');
     let last = make(names.next().unwrap_or_default().to_owned());
@@ -91,7 +92,7 @@ fn any(choices: &[Value], depth: usize) -> Read<Condition> {
     }
 }
 
-/// Reads one of the values that a field may have.
+/// Parses one of the values that a field may have.
 fn test(value: &Value) -> Read<Test> {
     let Value::Object(comparison) = value else {
         return match value {
@@ -127,7 +128,7 @@ fn test(value: &Value) -> Read<Test> {
     }
 }
 
-/// Reads the value of `prefix` or `suffix`, which may be `{"equals-ignore-case": "x"}`.
+/// Parses the value of `prefix` or `suffix`, which may be `{"equals-ignore-case": "x"}`.
 fn ending(name: &str, of: &Value) -> Read<Text> {
     let Value::Object(inner) = of else {
         return text(name, of);
@@ -214,7 +215,7 @@ fn none_of(values: &[Value]) -> Read<Test> {
     Ok(Test::NoneOf(values.to_vec()))
 }
 
-/// Reads comparisons with numbers, such as `[">", 0, "<=", 5]`.
+/// Parses comparisons with numbers, such as `[">", 0, "<=", 5]`.
 fn numeric(parts: &[Value]) -> Read<Vec<(Order, f64)>> {
     let mut comparisons: Vec<(Order, f64)> = Vec::new();
     for pair in parts.chunks(2) {

@@ -1,22 +1,22 @@
-//! Texts with wildcards: `*` stands for any text, and `\*` for an asterisk.
+//! Wildcard patterns: `*` stands for any text, and `\*` for an asterisk.
 
 use std::collections::BTreeMap;
 
 use hearth_bounded::wildcard::{self, Token};
 
-/// The number of wildcards before the same character from which AWS refuses a pattern as too
-/// complex. AWS does not publish its rule.
+/// The number of wildcards before the same character at which AWS rejects a pattern as too complex.
+/// AWS does not publish its rule.
 const ALIKE_MAX: usize = 4;
 
-/// A text with wildcards.
+/// A wildcard pattern.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Wildcard(Vec<Token<'static>>);
 
 impl Wildcard {
-    /// Reads a text with wildcards.
+    /// Parses a wildcard pattern.
     ///
     /// # Errors
-    /// The reason in AWS's words.
+    /// The reason, worded as by AWS.
     pub(super) fn read(text: &str) -> Result<Self, String> {
         let mut parts = vec![String::new()];
         let mut characters = text.char_indices().peekable();

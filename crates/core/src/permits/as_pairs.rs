@@ -1,4 +1,4 @@
-//! Maps as pairs, since formats like JSON have no maps keyed by structs.
+//! Serializes maps as lists of pairs, since formats like JSON have no maps keyed by structs.
 
 use std::collections::BTreeMap;
 

@@ -1,7 +1,7 @@
 //! Pools that are carved out of others. A version's provisioned concurrency is carved out of the
 //! function's reserved pool or of the account's unreserved pool. The limits of the remaining whole
 //! and of its parts add up to the former limit of the whole. The granted permits must add up in the
-//! same way: workers may still hold permits of the whole when a part was just made.
+//! same way: workers may still hold permits of the whole when a part was just created.
 
 use std::collections::BTreeMap;
 
@@ -23,7 +23,7 @@ impl Carved {
         self.whole_of.is_empty()
     }
 
-    /// Notes that `part` is carved out of `whole` from now on. Returns whether that is new.
+    /// Records that `part` is carved out of `whole` from now on. Returns whether that is new.
     pub(super) fn set(&mut self, part: &PoolKey, whole: &PoolKey) -> bool {
         self.whole_of.insert(part.clone(), whole.clone()).as_ref() != Some(whole)
     }

@@ -5,34 +5,34 @@ use serde::{Deserialize, Serialize};
 use crate::ids::{GrantSequence, Incarnation, NodeId, PoolKey};
 
 /// A change of grants as it is proposed to the log. Many changes travel in one entry and share its
-/// index. A batch therefore names a (worker, pool) at most once: a second change of it in the same
-/// entry is refused.
+/// index. A batch therefore contains a (worker, pool) at most once: a second change of it in the
+/// same entry is rejected.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum GrantChange {
     /// The worker's share becomes `n`, which is not less than before. The same `n` gives the share
-    /// a new sequence: so a share is handed to a worker that lost it.
+    /// a new sequence, which is how a share is reissued to a worker that lost it.
     Grow {
         /// The worker that gets the share.
         worker: NodeId,
         /// The pool of the share.
         pool: PoolKey,
-        /// The whole new share.
+        /// The new total size of the share.
         n: u32,
-        /// The life of the worker that the proposer planned for.
+        /// The worker incarnation that the proposer planned for.
         incarnation: Incarnation,
     },
-    /// The worker has answered that `n` permits are enough.
+    /// The worker has replied that `n` permits are enough.
     Shrink {
         /// The worker that holds the share.
         worker: NodeId,
         /// The pool of the share.
         pool: PoolKey,
-        /// The whole new share.
+        /// The new total size of the share.
         n: u32,
-        /// The grant that the answer was about.
+        /// The grant that the reply refers to.
         base: GrantSequence,
     },
-    /// The worker was silent for longer than it can have used its share.
+    /// The worker has been silent for longer than it could have kept using its share.
     Reclaim {
         /// The worker that held the share.
         worker: NodeId,
@@ -65,11 +65,11 @@ pub struct GrantOutcome {
     pub n: u32,
     /// Log index of the change.
     pub sequence: GrantSequence,
-    /// The worker's life.
+    /// The worker's incarnation.
     pub incarnation: Incarnation,
 }
 
-/// Reasons to refuse a change. A refused change has no effect.
+/// Reasons for rejecting a change. A rejected change has no effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum GrantError {
     /// The pool has no limit set.
@@ -78,10 +78,10 @@ pub enum GrantError {
     /// The worker is not registered.
     #[error("worker is not registered")]
     UnknownWorker,
-    /// The worker has begun another life since.
+    /// The worker has since started a new incarnation.
     #[error("incarnation is not the registered one")]
     StaleIncarnation,
-    /// The grant has changed since the proposer looked.
+    /// The grant has changed since the proposer read it.
     #[error("grant has changed since")]
     StaleBase,
     /// A grow that would take permits away. Only the worker may agree to that.
@@ -90,7 +90,7 @@ pub enum GrantError {
     /// A shrink that would add permits.
     #[error("a shrink cannot raise a grant")]
     WouldRaise,
-    /// The sum of the pool would exceed its limit.
+    /// The pool's total would exceed its limit.
     #[error("pool has only {free} permits free")]
     OverLimit {
         /// The number of free permits.

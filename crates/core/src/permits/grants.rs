@@ -29,39 +29,39 @@ pub struct Granted {
     pub n: u32,
     /// Log index of the entry that set it.
     pub sequence: GrantSequence,
-    /// The life of the worker it was given to.
+    /// The worker incarnation it was granted to.
     pub incarnation: Incarnation,
 }
 
-/// A share that has to fall because a limit fell.
+/// A share that must shrink because a limit was lowered.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ShrinkWanted {
     /// The worker that holds the share.
     pub worker: NodeId,
     /// The pool of the share.
     pub pool: PoolKey,
-    /// The size to fall to.
+    /// The target size.
     pub n: u32,
     /// The grant as committed.
     pub base: GrantSequence,
 }
 
-/// A worker as the log knows it.
+/// A worker as recorded in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Registration {
     incarnation: Incarnation,
-    /// Whether the operator declared the worker dead. The record stays, so that a late message of
-    /// the dead incarnation cannot register it again. It takes 24 bytes a dead worker, and node ids
-    /// are not reused.
+    /// Whether the operator declared the worker dead. The record stays, so that a late message from
+    /// the dead incarnation cannot register it again. It takes 24 bytes per dead worker, and node
+    /// ids are not reused.
     forgotten: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct Pool {
     limit: u32,
-    /// Whether the user removed the pool. It is kept while a worker may still have a ceiling of it.
-    /// A pool of the same name that is made meanwhile then starts from the permits that are really
-    /// in use.
+    /// Whether the user removed the pool. It is retained while a worker may still have a ceiling
+    /// for it. A pool of the same name that is created meanwhile then starts from the permits that
+    /// are really in use.
     retired: bool,
     grants: BTreeMap<NodeId, Granted>,
 }
@@ -92,8 +92,9 @@ pub struct GrantTable {
 }
 
 impl GrantTable {
-    /// Begins a worker's life. The grants of earlier lives are free at once, since the worker ended
-    /// all its processes before it registered. The same incarnation again changes nothing.
+    /// Registers a worker incarnation. The grants of earlier incarnations are freed immediately,
+    /// since the worker terminated all its processes before it registered. Registering the same
+    /// incarnation again changes nothing.
     pub fn register_worker(
         &mut self,
         worker: NodeId,
@@ -117,8 +118,8 @@ impl GrantTable {
         Ok(())
     }
 
-    /// Records that the operator declared the worker dead. Its grants are free, and it cannot come
-    /// back in this life.
+    /// Records that the operator declared the worker dead. Its grants are freed, and it cannot come
+    /// back with this incarnation.
     pub fn forget_worker(
         &mut self,
         worker: NodeId,
@@ -133,8 +134,8 @@ impl GrantTable {
         Ok(())
     }
 
-    /// Makes a pool or changes its limit. A limit below the granted sum takes effect as permits are
-    /// given back. The answer lists the shares that must fall; the leader asks their workers.
+    /// Creates a pool or changes its limit. A limit below the granted sum takes effect as permits
+    /// are released. The result lists the shares that must shrink; the leader asks their workers.
     pub fn set_limit(
         &mut self,
         pool: &PoolKey,
@@ -164,7 +165,7 @@ impl GrantTable {
         }
     }
 
-    /// Removes a pool. The pool disappears with its last grant. The answer is that of
+    /// Removes a pool. The pool disappears with its last grant. Returns the same as
     /// [`Self::set_limit`].
     pub fn remove_pool(&mut self, pool: &PoolKey, sequence: GrantSequence) -> Vec<ShrinkWanted> {
         self.last_sequence = self.last_sequence.max(sequence);
@@ -302,8 +303,9 @@ impl GrantTable {
         }
     }
 
-    /// Returns the shares that must fall for the pool to meet its limit. Each unit is taken from
-    /// the largest share, and among equal shares from the lowest node id. So the rest stays spread.
+    /// Returns the shares that must shrink for the pool to fit its limit. Each unit is taken from
+    /// the largest share, and among equal shares from the lowest node id. This keeps the remainder
+    /// spread out.
     pub fn excess(&self, pool: &PoolKey) -> Vec<ShrinkWanted> {
         let Some(entry) = self.pools.get(pool) else {
             return Vec::new();
@@ -345,7 +347,7 @@ impl GrantTable {
         std::mem::take(&mut self.removed)
     }
 
-    /// The registered life of a worker; `None` when it is unknown or forgotten.
+    /// The registered incarnation of a worker; `None` when it is unknown or forgotten.
     pub fn incarnation(&self, worker: NodeId) -> Option<Incarnation> {
         self.workers
             .get(&worker)
@@ -353,8 +355,8 @@ impl GrantTable {
             .map(|r| r.incarnation)
     }
 
-    /// Whether a worker's life is known to be over: a newer life registered, or the worker was
-    /// declared dead. `false` for a life that this table does not know yet.
+    /// Whether a worker's incarnation is known to be superseded: a newer one registered, or the
+    /// worker was declared dead. `false` for an incarnation that this table does not know yet.
     pub fn is_superseded(&self, worker: NodeId, incarnation: Incarnation) -> bool {
         self.workers.get(&worker).is_some_and(|known| {
             incarnation < known.incarnation || (known.forgotten && incarnation == known.incarnation)
@@ -406,7 +408,7 @@ impl GrantTable {
     }
 
     /// Returns every pool that others are carved out of. The two numbers are for the pool and its
-    /// parts together: the granted permits, and the limits.
+    /// parts together: the granted permits, and the total limit.
     pub fn families(&self) -> Vec<(&PoolKey, u64, u64)> {
         let of = |key: &PoolKey| {
             let pool = self.pools.get(key);
@@ -444,7 +446,7 @@ impl GrantTable {
     /// shares with it.
     pub fn free(&self, pool: &PoolKey) -> u32 {
         let own = self.pools.get(pool).map_or(0, Pool::free);
-        // Most pools are given out in full, and their families are large.
+        // Most pools are fully granted, and their families are large.
         if own == 0 {
             return 0;
         }
@@ -496,7 +498,7 @@ impl GrantTable {
     }
 }
 
-/// Returns the largest size such that shares cut to it fit the limit.
+/// Returns the largest size such that shares capped at it fit the limit.
 fn level(pool: &Pool) -> u32 {
     let fits = |level: u32| {
         pool.grants

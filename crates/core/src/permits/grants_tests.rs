@@ -1,4 +1,5 @@
-//! Tests of the replicated table: each refusal once, then random operations against its invariants.
+//! Tests of the replicated table: each rejection once, then random operations against its
+//! invariants.
 
 use super::*;
 use proptest::prelude::*;
@@ -183,7 +184,7 @@ fn removed_pool_is_kept_until_nobody_can_use_it() {
         table.apply(&grow(WORKER, 7), at(21)),
         Err(GrantError::OverLimit { free: 0 })
     );
-    // The pool was made again meanwhile: permits still in use count against the new limit.
+    // The pool was recreated meanwhile: permits still in use count against the new limit.
     table.set_limit(&pool("f"), 9, at(22));
     assert_eq!(table.free(&pool("f")), 1);
     table.remove_pool(&pool("f"), at(23));

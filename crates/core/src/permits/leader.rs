@@ -1,9 +1,9 @@
-//! The leader's half that is not stored: the time and session of each worker's last message, and
-//! the next messages. It is made at the election and thrown away at the next one.
+//! The leader's volatile state: the time and session of each worker's last message, and the
+//! messages to send next. It is created at election and discarded at the next one.
 //!
-//! The owner calls the `plan_*` functions on a tick of about a second: the work is one walk over
-//! all grants. It calls `plan_grow` on each need, and the `on_*` functions on events. It carries
-//! out the [`PermitAction`]s. All changes of one tick go into one log entry.
+//! The owner calls the `plan_*` functions on a tick of about a second, which costs one pass over
+//! all grants. It calls `plan_grow` for each capacity request, and the `on_*` functions on events.
+//! It executes the [`PermitAction`]s. All changes of one tick go into one log entry.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,7 +18,7 @@ use crate::planted::{self, Bug};
 /// A task for the leader's owner.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PermitAction {
-    /// Propose the changes as an entry or as a part of one. Hand the outcomes to
+    /// Propose the changes as an entry or as a part of one. Pass the outcomes to
     /// [`LeaderPermits::on_committed`].
     Commit(Vec<GrantChange>),
     /// Send a grant.
@@ -28,7 +28,7 @@ pub enum PermitAction {
         /// The grant to send.
         grant: Grant,
     },
-    /// Send a shrink, and hand the answer to [`LeaderPermits::on_shrink_answer`].
+    /// Send a shrink, and pass the reply to [`LeaderPermits::on_shrink_answer`].
     SendShrink {
         /// The worker to send to.
         worker: NodeId,
@@ -51,34 +51,34 @@ struct Heard {
     reports: BTreeMap<PoolKey, PoolReport>,
 }
 
-/// The leader's half that is not stored; see the module's text.
+/// The leader's volatile state; see the module docs.
 #[derive(Clone, Debug)]
 pub struct LeaderPermits {
     pub(super) timing: PermitTiming,
     elected_at: MonotonicMs,
     workers: BTreeMap<NodeId, Heard>,
     pub(super) draining: BTreeSet<NodeId>,
-    /// The time of the last message or proposal for each share. It limits repetition, and gives the
-    /// order in which shares are asked about.
+    /// The time of the last message or proposal for each share. It limits repetition, and
+    /// determines the order in which shrinks are requested.
     attempted: BTreeMap<Key, MonotonicMs>,
     /// Shares that are being lowered, with their target sizes. Repairs must not raise them.
     shrinking: BTreeMap<Key, u32>,
-    /// Idle permits to be moved: the wanted size of the share, and the end of the request.
+    /// Idle permits to be moved: the target size of the share, and when the request expires.
     pub(super) moves: BTreeMap<Key, (u32, MonotonicMs)>,
-    /// Pools with a reason to look at their shares again. Either the limit fell, or a worker with a
-    /// share began to drain.
+    /// Pools whose shares must be rechecked, because the limit was lowered or a worker with a share
+    /// started draining.
     lowered: BTreeSet<PoolKey>,
-    /// Provisioned pools with uneven shares, and the time since when they are uneven.
+    /// Provisioned pools with uneven shares, and when they became uneven.
     pub(super) uneven: BTreeMap<PoolKey, MonotonicMs>,
     /// Proposed reclaims: a grant up to this sequence must not be sent any more.
     reclaiming: BTreeMap<Key, GrantSequence>,
-    /// Pools with a commit under way, and the time of its start.
+    /// Pools with a commit in flight, and its start time.
     pub(super) committing: BTreeMap<PoolKey, MonotonicMs>,
 }
 
 impl LeaderPermits {
-    /// Starts at an election. Every worker's silence counts from now, since the last leader may
-    /// have heard the worker a moment ago.
+    /// Creates the state at an election. Every worker's silence counts from now, since the last
+    /// leader may have heard from the worker a moment ago.
     pub fn elected(timing: PermitTiming, table: &GrantTable, now: MonotonicMs) -> Self {
         let mut leader = Self {
             timing,
@@ -99,7 +99,7 @@ impl LeaderPermits {
         leader
     }
 
-    /// Notes that a worker's new life was committed.
+    /// Records that a worker's new incarnation was committed.
     pub fn on_registered(&mut self, worker: NodeId, incarnation: Incarnation, now: MonotonicMs) {
         self.forget_attempts(worker);
         let heard = Heard {
@@ -112,12 +112,12 @@ impl LeaderPermits {
         self.workers.insert(worker, heard);
     }
 
-    /// Notes that a worker connected again. Messages on its last connection may be lost.
+    /// Records that a worker reconnected. Messages on its last connection may be lost.
     pub fn on_reconnected(&mut self, worker: NodeId) {
         self.attempted.retain(|(w, _), _| *w != worker);
     }
 
-    /// Notes that the operator declared a worker dead, as committed.
+    /// Records that the operator declared a worker dead, as committed.
     pub fn on_forgotten(&mut self, worker: NodeId) {
         self.forget_attempts(worker);
         self.workers.remove(&worker);
@@ -131,9 +131,9 @@ impl LeaderPermits {
         self.reclaiming.retain(|(w, _), _| *w != worker);
     }
 
-    /// Takes a renewal. The reply must leave only after leadership was confirmed later than this
-    /// call. Returns `None` for a life that this leader has not seen registered: the leader stays
-    /// silent, and the worker asks again.
+    /// Handles a renewal. The reply may be sent only after leadership has been confirmed later than
+    /// this call. Returns `None` for an incarnation that this leader has not seen registered: the
+    /// leader does not reply, and the worker retries.
     pub fn on_renewal(
         &mut self,
         table: &GrantTable,
@@ -156,13 +156,14 @@ impl LeaderPermits {
         if is_new_session {
             heard.session = Some(renewal.session);
         }
-        // Renewals may overtake each other; an older report never replaces a newer one.
+        // Renewals may arrive out of order; an older report never replaces a newer one.
         if is_new_session || heard.reported_at < renewal.sent_at {
             heard.reported_at = renewal.sent_at;
             heard.reports = renewal.pools.into_iter().collect();
         }
         if is_new_session {
-            // Messages of the old session are void, so the leader waits for no effect of them.
+            // Messages from the old session are void, so the leader does not wait for them to take
+            // effect.
             self.attempted.retain(|(w, _), _| *w != worker);
         }
         Some(RenewalReply::Renewed {
@@ -171,7 +172,7 @@ impl LeaderPermits {
         })
     }
 
-    /// Takes a worker's answer to a shrink. Returns the change to propose, if the answer still
+    /// Handles a worker's reply to a shrink. Returns the change to propose, if the reply still
     /// applies.
     pub fn on_shrink_answer(
         &self,
@@ -188,7 +189,7 @@ impl LeaderPermits {
         })
     }
 
-    /// Takes committed changes, and returns the messages that report them to the workers.
+    /// Handles committed changes, and returns the messages that report them to the workers.
     pub fn on_committed(
         &mut self,
         outcomes: &[GrantOutcome],
@@ -199,8 +200,8 @@ impl LeaderPermits {
             self.committing.remove(&outcome.pool);
             let key = (outcome.worker, outcome.pool.clone());
             // This leader wants the share back from a worker that it believes silent. The worker
-            // may have returned meanwhile. It must not start to use permits that a proposal under
-            // way takes from it.
+            // may have returned meanwhile. It must not start to use permits that a pending proposal
+            // takes from it.
             if self
                 .reclaiming
                 .get(&key)
@@ -224,7 +225,7 @@ impl LeaderPermits {
         actions
     }
 
-    /// Notes that a commit for the pool was refused or lost.
+    /// Records that a commit for the pool was rejected or lost.
     pub fn on_commit_failed(&mut self, pool: &PoolKey) {
         self.committing.remove(pool);
     }
@@ -268,9 +269,9 @@ impl LeaderPermits {
     }
 
     /// Does the same as [`Self::plan_grow`] with some of the candidates: the least loaded ones with
-    /// room. The plan is as good as one with all candidates. Returns `None` when only all
-    /// candidates can decide. `has_holders` says that all holders of the pool's permits are among
-    /// the given ones.
+    /// room. The plan is as good as one with all candidates. Returns `None` when the decision needs
+    /// all candidates. `has_holders` says that all holders of the pool's permits are among the
+    /// given ones.
     pub fn plan_grow_of_some(
         &mut self,
         table: &GrantTable,
@@ -297,7 +298,7 @@ impl LeaderPermits {
         })
     }
 
-    /// Whether a commit for the pool is under way. The caller waits for it.
+    /// Whether a commit for the pool is in flight. The caller waits for it.
     pub(super) fn is_committing(&self, pool: &PoolKey, now: MonotonicMs) -> bool {
         let since = self.committing.get(pool);
         since.is_some_and(|since| now.since(*since) < self.timing.resend_ms)
@@ -319,7 +320,7 @@ impl LeaderPermits {
             .collect()
     }
 
-    /// Notes the commits and moves that a plan starts.
+    /// Records the commits and moves that a plan starts.
     fn note_plan(&mut self, need: &Need, plan: &GrowPlan, now: MonotonicMs) {
         match plan {
             GrowPlan::Commit(changes) => {
@@ -331,7 +332,7 @@ impl LeaderPermits {
                 for (worker, n) in moves {
                     let key = (*worker, need.pool.clone());
                     let before = self.moves.insert(key.clone(), (*n, until));
-                    // The first question after a grant is no repetition, so it has no waiting time.
+                    // The first shrink request after a grant is not a retry, so it has no delay.
                     if before.is_none() {
                         self.attempted.remove(&key);
                     }
@@ -352,38 +353,39 @@ impl LeaderPermits {
         report.ceiling.saturating_sub(report.in_flight)
     }
 
-    /// Whether the leader heard the worker within TTL_w. After a longer silence the worker accepts
-    /// nothing from reserved pools anyway.
+    /// Whether the leader heard from the worker within TTL_w. After a longer silence the worker
+    /// accepts nothing from reserved pools anyway.
     pub fn is_live(&self, worker: NodeId, now: MonotonicMs) -> bool {
         self.workers.get(&worker).is_some_and(|h| {
             h.session.is_some() && now.since(h.last_heard) < self.timing.worker_ttl_ms
         })
     }
 
-    /// Whether a worker without a connection may be back any moment. Either the worker was heard a
-    /// moment ago, or this leader was elected a moment ago.
+    /// Whether a disconnected worker may reconnect at any moment: either it was heard from
+    /// recently, or this leader was just elected.
     pub fn is_expected(&self, worker: NodeId, now: MonotonicMs) -> bool {
         let heard = self.workers.get(&worker);
         heard.is_some_and(|h| now.since(h.last_heard) < self.timing.settle_ms)
     }
 
-    /// Whether this leader knows enough to move permits: it heard every worker, or it has waited.
+    /// Whether this leader knows enough to move permits: it has heard from every worker, or it has
+    /// waited long enough.
     pub fn is_settled(&self, now: MonotonicMs) -> bool {
         now.since(self.elected_at) >= self.timing.settle_ms
             || self.workers.values().all(|h| h.session.is_some())
     }
 
-    /// Whether a worker is expected that this leader has not heard, or not in this life. Permits
-    /// given without this worker lie unevenly. Sandboxes made for them end again when the shares
-    /// are evened out.
+    /// Whether this leader expects a worker that it has not heard from, at least not in its current
+    /// incarnation. Permits granted without that worker are unevenly distributed, and the sandboxes
+    /// created for them are terminated when the shares are rebalanced.
     pub(super) fn is_anyone_coming(&self, now: MonotonicMs) -> bool {
         self.workers.values().any(|heard| {
             heard.session.is_none() && now.since(heard.last_heard) < self.timing.resend_ms
         })
     }
 
-    /// Plans to take the shares of workers that were silent for longer than they can have used
-    /// them. `longest_timeout_ms` returns a pool's longest timeout that any invocation still
+    /// Plans to reclaim the shares of workers that were silent for longer than they could have kept
+    /// using them. `longest_timeout_ms` returns a pool's longest timeout that any invocation still
     /// running may have been started with. So a timeout that was lowered a minute ago does not
     /// count yet.
     pub fn plan_reclaims(
@@ -448,10 +450,10 @@ impl LeaderPermits {
             .is_some_and(|at| now.since(*at) < self.timing.resend_ms)
     }
 
-    /// Makes the workers and the table agree again after lost messages and ended sessions. A share
-    /// that the worker does not have in full is committed anew, since a plain repetition could
-    /// revive a reclaimed share. A ceiling without a share is brought down. A share above a lowered
-    /// limit is not given again, since it has to fall.
+    /// Reconciles the workers with the table after lost messages and expired sessions. A share that
+    /// the worker does not hold in full is committed again, since simply resending it could revive
+    /// a reclaimed share. A ceiling without a share is lowered. A share above a lowered limit is
+    /// not reissued, since it must shrink.
     pub fn plan_repairs(&mut self, table: &GrantTable, now: MonotonicMs) -> Vec<PermitAction> {
         let mut commits = Vec::new();
         let mut sends = Vec::new();

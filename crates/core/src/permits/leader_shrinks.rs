@@ -1,5 +1,5 @@
-//! The choice of shares that have to fall, and the questions to their workers. The other half of
-//! the leader's rules is in `leader`.
+//! Chooses the shares that must shrink, and the shrink requests to their workers. The rest of the
+//! leader's rules are in `leader`.
 
 use std::collections::BTreeMap;
 
@@ -7,12 +7,13 @@ use super::{Key, LeaderPermits, PermitAction};
 use crate::ids::{MonotonicMs, NodeId, PoolKey};
 use crate::permits::{GrantChange, GrantOutcome, GrantTable, Shrink};
 
-/// The highest number of shares in one plan for one worker; the others wait for the next plan. A
-/// worker's connection ends when it is behind by 1,024 orders, or by 256 answers, and the messages
-/// under way are lost with it. All shares at once could end the connection again and again.
+/// The maximum number of shares per worker in one plan; the others wait for the next plan. A
+/// worker's connection is closed when it falls behind by 1,024 commands or 256 replies, and
+/// messages in flight are lost with it. Sending all shares at once could close the connection
+/// repeatedly.
 pub(super) const AT_ONCE_MAX: usize = 128;
 
-/// Whether a plan may contain one more share of the worker; `counts` is of this plan.
+/// Whether a plan may contain one more share of the worker; `counts` covers this plan.
 pub(super) fn is_in_turn(counts: &mut BTreeMap<NodeId, usize>, worker: NodeId) -> bool {
     let count = counts.entry(worker).or_default();
     *count += 1;
@@ -20,9 +21,9 @@ pub(super) fn is_in_turn(counts: &mut BTreeMap<NodeId, usize>, worker: NodeId) -
 }
 
 impl LeaderPermits {
-    /// Returns a further shrink when the committed share is still larger than wanted, because its
-    /// permits are in flight. A grant would raise the worker's ceiling, and new invocations would
-    /// replace the ended ones for ever.
+    /// Returns a further shrink when the committed share is still larger than the target, because
+    /// its permits are in flight. A grant would raise the worker's ceiling, and new invocations
+    /// would replace completed ones indefinitely.
     pub(super) fn shrink_on(&self, key: &Key, outcome: &GrantOutcome) -> Option<PermitAction> {
         let n = *self.shrinking.get(key).filter(|n| **n < outcome.n)?;
         let heard = self.workers.get(&key.0)?;
@@ -40,8 +41,8 @@ impl LeaderPermits {
         })
     }
 
-    /// Sets whether a worker is to lose its permits as they fall idle. Returns whether this is new.
-    /// Others may wait for the permits, so the shrinks that follow are urgent.
+    /// Sets whether a worker is to lose its permits as they become idle. Returns whether this is
+    /// new. Others may wait for the permits, so the shrinks that follow are urgent.
     pub fn set_draining(&mut self, worker: NodeId, draining: bool) -> bool {
         if !draining {
             self.draining.remove(&worker);
@@ -54,7 +55,7 @@ impl LeaderPermits {
         is_new
     }
 
-    /// Drops the questions for fewer permits to workers that get more.
+    /// Cancels pending shrink requests to workers that are getting more permits.
     pub(in crate::permits) fn ask_no_less(&mut self, growing: &[GrantChange]) {
         for change in growing {
             let (worker, pool) = change.key();
@@ -64,8 +65,8 @@ impl LeaderPermits {
         }
     }
 
-    /// Notes that the limit of a pool was changed. After a lowered limit, the shrinks that follow
-    /// wait for nothing.
+    /// Records that the limit of a pool was changed. After a lowered limit, the shrinks that follow
+    /// are not delayed.
     pub fn on_limit_changed(&mut self, table: &GrantTable, pool: &PoolKey) -> bool {
         let is_lower = !table.excess(pool).is_empty();
         if is_lower {
@@ -76,8 +77,8 @@ impl LeaderPermits {
     }
 
     /// Plans to lower the shares that should be smaller. The reasons are a lowered limit, a
-    /// draining worker, a whole pool on one worker, and idle permits that are wanted elsewhere. A
-    /// question without effect is repeated after `resend_ms`.
+    /// draining worker, a whole pool on one worker, and idle permits that are needed elsewhere. A
+    /// request that has no effect is resent after `resend_ms`.
     pub fn plan_shrinks(&mut self, table: &GrantTable, now: MonotonicMs) -> Vec<PermitAction> {
         self.moves.retain(|_, (_, until)| now < *until);
         self.uneven.retain(|pool, _| table.limit(pool).is_some());
@@ -88,9 +89,9 @@ impl LeaderPermits {
         self.ask_to_shrink(table, wanted, now)
     }
 
-    /// Does the same as [`Self::plan_shrinks`] for urgent pools alone. These are pools with idle
-    /// permits to be moved, pools with a lowered limit, and pools of a worker that began to drain.
-    /// Other pools cost nothing, so this may be called many times a second.
+    /// Does the same as [`Self::plan_shrinks`] for urgent pools only. These are pools with idle
+    /// permits to be moved, pools with a lowered limit, and pools of a worker that started
+    /// draining. Other pools cost nothing, so this may be called many times a second.
     pub fn plan_urgent_shrinks(
         &mut self,
         table: &GrantTable,
@@ -108,8 +109,8 @@ impl LeaderPermits {
         self.ask_to_shrink(table, wanted, now)
     }
 
-    /// Forgets old attempts for shares that no longer exist. Attempts for the remaining shares keep
-    /// the order of the questions.
+    /// Drops old attempts for shares that no longer exist. Attempts for the remaining shares
+    /// preserve the order of the requests.
     fn forget_old_attempts(&mut self, table: &GrantTable, now: MonotonicMs) {
         let resend_ms = self.timing.resend_ms;
         self.attempted.retain(|(worker, pool), at| {
@@ -117,9 +118,8 @@ impl LeaderPermits {
         });
     }
 
-    /// Returns the shares that the workers are asked about now. The share with the oldest question
-    /// comes first. A share in use by long invocations stays as it is, and must not delay the
-    /// others.
+    /// Returns the shares to send shrink requests for now. The share with the oldest request comes
+    /// first. A share in use by long invocations stays as it is, and must not delay the others.
     fn next_to_ask(&self, wanted: BTreeMap<Key, u32>, now: MonotonicMs) -> BTreeMap<Key, u32> {
         let mut due: Vec<(Key, u32)> = wanted
             .into_iter()
@@ -160,8 +160,8 @@ impl LeaderPermits {
         actions
     }
 
-    /// Returns the smallest size that any reason asks for, for each larger share of these pools.
-    /// Before this leader knows enough to move permits, only a limit is a reason.
+    /// Returns the smallest size that any reason requires, for each share of these pools that
+    /// exceeds it. Until this leader knows enough to move permits, only limits count as a reason.
     fn wanted_sizes<'a>(
         &self,
         table: &GrantTable,
@@ -198,7 +198,7 @@ impl LeaderPermits {
                 }
                 let has_other = live.iter().any(|w| *w != worker);
                 // Provisioned shares have a rule of their own (`provision`): each permit is a
-                // wanted sandbox.
+                // required sandbox.
                 let is_movable = pool.provisioned.is_none();
                 if is_movable && limit > 1 && granted.n >= limit && has_other {
                     want(key.clone(), granted.n, limit - 1);

@@ -1,4 +1,4 @@
-//! Tests of the leader's timers and questions, rule by rule. The whole protocol is in
+//! Tests of the leader's timers and shrink requests, rule by rule. The whole protocol is in
 //! `tests/permits_simulation.rs`.
 
 use super::*;
@@ -223,7 +223,7 @@ fn new_leader_moves_nothing_before_it_has_heard_everyone_or_waited() {
 fn a_new_leader_lowers_a_share_above_the_limit_at_once() {
     let (mut table, mut leader) = setup();
     table.set_limit(&pool(), 2, GrantSequence(11));
-    // The worker's ceiling ended with its session with the last leader.
+    // The worker's ceiling expired along with its session with the previous leader.
     leader.on_renewal(&table, renewal(1, 2, report(0, 0, 10)), ms(1));
     assert_eq!(leader.plan_repairs(&table, ms(2)), []);
     let shrinks = leader.plan_shrinks(&table, ms(2));
@@ -382,8 +382,8 @@ fn many_pools() -> impl Iterator<Item = PoolKey> {
     })
 }
 
-/// Questions about all shares at once would end the worker's connection, again and again. Here all
-/// shares stay in use, so every question has no effect and is due again at the next tick.
+/// Requests for all shares at once would close the worker's connection repeatedly. Here all shares
+/// stay in use, so no request has any effect and each is due again at the next tick.
 #[test]
 fn many_shares_are_asked_about_in_turns() {
     let (mut table, mut leader) = setup();

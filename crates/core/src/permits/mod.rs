@@ -1,7 +1,7 @@
 //! Exact concurrency quotas off the request path: the workers that run invocations hold the permits
 //! for them. This module has the rules of all three parties and the messages between them.
-//! Transport, timers and the Raft log are the callers'. Design and reasons: `architecture.md`,
-//! "Admission".
+//! Transport, timers and the Raft log are provided by the callers. Design and reasons:
+//! `architecture.md`, "Admission".
 //!
 //! ```text
 //!   LeaderPermits (soft)            Raft log             GrantTable (replicated)
@@ -14,33 +14,34 @@
 //! ```
 //!
 //! **Values are absolute and versioned.** A [`Grant`] says "your share is n as of log index s". The
-//! worker takes it only if s is newer than the index of its present share. So lost, repeated and
+//! worker accepts it only if s is newer than the index of its current share. So lost, repeated and
 //! reordered messages change nothing.
 //!
 //! **Lowering asks first.** Only the worker knows its running invocations. It lowers its ceiling at
-//! once and answers max(n, in flight). The commit of that answer holds only while the grant it was
-//! about is still the current one. A heartbeat releases nothing. A worker that ends answers
-//! unasked, when nothing runs there any more.
+//! once and replies with max(n, in flight). Committing that reply succeeds only while the grant it
+//! refers to is still the current one. A heartbeat releases nothing. A worker that shuts down sends
+//! this reply unprompted, once nothing is running on it.
 //!
-//! **Sessions.** A session is a stretch of time in which a worker's renewals are answered without a
-//! gap of TTL_w. The worker numbers its sessions. When a session ends, its number is spent: the
-//! ceilings of reserved pools given in it count as zero for good. Grants sent in it are ignored
+//! **Sessions.** A session is a period in which a worker's renewals are acknowledged without a gap
+//! of TTL_w. The worker numbers its sessions. When a session ends, its number is retired: the
+//! ceilings of reserved pools given in it count as zero permanently. Grants sent in it are ignored
 //! however late they arrive. Without this, a grant delayed in the network could revive a share that
-//! the leader has meanwhile given to another worker. In the new session the leader grants anew
-//! (same n, new sequence), or less if the limit has fallen.
+//! the leader has meanwhile given to another worker. In the new session the leader grants again
+//! (same n, new sequence), or less if the limit was lowered.
 //!
-//! **Silence.** The leader takes a silent worker's share after 1.05 x (TTL_w + longest timeout of
-//! the pool) + margin on its own clock. By that time the worker has stopped accepting and its last
-//! invocation has ended, if the rates of the clocks differ by up to 4.8 %. An invocation may have
-//! been accepted but not begun by then, because its sandbox was not ready. Such an invocation is
-//! not begun. A reply to a renewal must leave only after the leader has confirmed, *later than the
-//! renewal's arrival*, that it still leads (a linearizable read is enough). Otherwise a deposed
-//! leader could keep a worker alive that the new leader believes silent.
+//! **Silence.** The leader reclaims a silent worker's share after 1.05 x (TTL_w + longest timeout
+//! of the pool) + margin on its own clock. By that time the worker has stopped accepting and its
+//! last invocation has completed, if the rates of the clocks differ by up to 4.8 %. An invocation
+//! may have been accepted but not started by then, because its sandbox was not ready. Such an
+//! invocation is never started. A reply to a renewal may be sent only after the leader has
+//! confirmed, *later than the renewal's arrival*, that it still leads (a linearizable read is
+//! enough). Otherwise a deposed leader could keep a worker alive that the new leader believes
+//! silent.
 //!
 //! **Provisioned concurrency** is a pool of its own, carved out of the function's reserved or the
 //! account's unreserved pool. A worker's share of it is also the number of sandboxes it keeps
-//! initialised. An invocation takes exactly one permit: of the provisioned pool or, if that has
-//! none, of the other.
+//! initialised. An invocation takes exactly one permit: from the provisioned pool or, if that has
+//! none, from the other.
 
 mod as_pairs;
 mod carved;
@@ -74,22 +75,22 @@ pub struct Grant {
     pub n: u32,
     /// Log index of the commit.
     pub sequence: GrantSequence,
-    /// The life of the worker it was given to.
+    /// The worker incarnation it was granted to.
     pub incarnation: Incarnation,
     /// The worker's session it was given in.
     pub session: u64,
 }
 
-/// Leader to worker: use at most `n` from now on, and answer with the number you need.
+/// Leader to worker: use at most `n` from now on, and reply with the number you need.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Shrink {
     /// The pool of the share.
     pub pool: PoolKey,
-    /// The wanted ceiling.
+    /// The requested ceiling.
     pub n: u32,
     /// The committed grant that the shrink is about.
     pub base: GrantSequence,
-    /// The life of the worker it is sent to.
+    /// The worker incarnation it is sent to.
     pub incarnation: Incarnation,
     /// The worker's session it is sent in.
     pub session: u64,
@@ -98,49 +99,49 @@ pub struct Shrink {
 /// Worker to leader: my ceiling is at most `n`, and so is my number of invocations in flight.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ShrinkAnswer {
-    /// The worker that answers.
+    /// The responding worker.
     pub worker: NodeId,
     /// The pool of the share.
     pub pool: PoolKey,
-    /// max(asked, in flight).
+    /// max(requested, in flight).
     pub n: u32,
-    /// The committed grant the answer holds for.
+    /// The committed grant that the response refers to.
     pub base: GrantSequence,
 }
 
-/// Worker to leader: I live, and these are the reports of my pools.
+/// Worker to leader: a heartbeat with the reports of the worker's pools.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Renewal {
     /// The worker that renews.
     pub worker: NodeId,
-    /// The worker's life.
+    /// The worker's incarnation.
     pub incarnation: Incarnation,
     /// The worker's session.
     pub session: u64,
-    /// The send time, on the worker's clock. The reply returns it unread.
+    /// The send time, on the worker's clock. The reply echoes it back.
     pub sent_at: MonotonicMs,
     /// Every pool the worker knows.
     pub pools: Vec<(PoolKey, PoolReport)>,
 }
 
-/// Leader to worker: the answer to a [`Renewal`].
+/// Leader to worker: the reply to a [`Renewal`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RenewalReply {
-    /// Go on until TTL_w after `sent_at`. Sent only by a confirmed leader (see the module's text).
+    /// Continue until TTL_w after `sent_at`. Sent only by a confirmed leader (see the module docs).
     Renewed {
         /// The renewal's session.
         session: u64,
         /// The renewal's own send time.
         sent_at: MonotonicMs,
     },
-    /// This incarnation is not, or no longer, a member: stop for good and register anew.
+    /// This incarnation is not, or no longer, a member: stop permanently and register again.
     Superseded,
 }
 
-/// The limits on silence. Each time is measured on the clock of the party that waits.
+/// The protocol's timeouts. Each time is measured on the clock of the party that waits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PermitTiming {
-    /// TTL_w: after so long without an answered renewal, counted from its *sending*, a worker
+    /// TTL_w: after this long without an acknowledged renewal, counted from its *sending*, a worker
     /// accepts nothing from reserved pools. Milliseconds.
     pub worker_ttl_ms: u64,
     /// An addition to the leader's wait for delays that clock rates do not explain: scheduling of
@@ -148,7 +149,8 @@ pub struct PermitTiming {
     pub margin_ms: u64,
     /// A message without effect is sent again after this long. Milliseconds.
     pub resend_ms: u64,
-    /// A new leader that has not heard every worker moves no permits for this long. Milliseconds.
+    /// A new leader that has not heard from every worker moves no permits for this long.
+    /// Milliseconds.
     pub settle_ms: u64,
 }
 
@@ -164,7 +166,7 @@ impl Default for PermitTiming {
 }
 
 impl PermitTiming {
-    /// Returns the time that the leader waits before it takes a silent worker's share of a pool.
+    /// Returns the time that the leader waits before it reclaims a silent worker's share of a pool.
     /// The pool's invocations run for at most `longest_timeout_ms`. The wait is both spans plus 5
     /// %, so that a slow clock on the worker is covered, and the margin.
     pub fn reclaim_after_ms(&self, longest_timeout_ms: u64) -> u64 {

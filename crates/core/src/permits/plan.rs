@@ -1,6 +1,5 @@
-//! The distribution of permits: the answer to a gateway that found none. The plan is a pure
-//! function of the table, the reports and the candidates. Timers, sessions and messages are in
-//! `leader`.
+//! Distributes permits in response to a gateway that found none. The plan is a pure function of the
+//! table, the reports and the candidates. Timers, sessions and messages are in `leader`.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -33,7 +32,7 @@ pub struct Need {
 pub struct Candidate {
     /// The worker.
     pub worker: NodeId,
-    /// The life that the worker reported last.
+    /// The incarnation that the worker reported last.
     pub incarnation: Incarnation,
     /// Invocations in flight and sandboxes starting; fewer is better.
     pub load: u32,
@@ -41,12 +40,12 @@ pub struct Candidate {
     pub idle_permits: u32,
     /// Whether the worker has a warm sandbox of the function, or memory for one.
     pub has_room: bool,
-    /// Whether the worker has no room, but idle sandboxes of other functions that would give way.
+    /// Whether the worker has no room, but idle sandboxes of other functions that could be evicted.
     /// This matters only for spreading a function over workers.
     pub can_make_room: bool,
 }
 
-/// The answer to a [`Need`].
+/// The plan for a [`Need`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum GrowPlan {
     /// Commit these changes; the workers learn of them after the commit.
@@ -54,10 +53,10 @@ pub enum GrowPlan {
     /// These workers have permits and room already, best first: the gateway's tables are out of
     /// date.
     UseIdle(Vec<NodeId>),
-    /// Idle permits are on workers that cannot use them: ask these holders to come down to the
-    /// given number.
+    /// Idle permits are on workers that cannot use them: ask these holders to shrink to the given
+    /// number.
     Move(Vec<(NodeId, u32)>),
-    /// A commit for this pool is under way; ask again after it.
+    /// A commit for this pool is in flight; retry after it.
     Wait,
     /// Permits are free, and no worker has room for a sandbox.
     NoRoom,
@@ -65,9 +64,9 @@ pub enum GrowPlan {
     Throttle,
 }
 
-/// Decides a need. Free permits go out first, since they cost one commit. Then idle permits are
-/// used on their present workers. Then idle permits are moved. The pool is throttled only when all
-/// permits are in use.
+/// Plans for a capacity request. Free permits are granted first, since they cost one commit. Then
+/// idle permits are used on their current workers. Then idle permits are moved. The pool is
+/// throttled only when all permits are in use.
 pub(super) fn plan_grow(table: &GrantTable, need: &Need, candidates: &[Candidate]) -> GrowPlan {
     let usable = by_load(candidates.iter().filter(|c| c.has_room));
     let crowded = by_load(candidates.iter().filter(|c| !c.has_room && c.can_make_room));
@@ -113,7 +112,7 @@ fn moves(table: &GrantTable, need: &Need, candidates: &[Candidate]) -> Vec<(Node
             continue;
         };
         let taken = holder.idle_permits.div_ceil(2).min(granted.n);
-        // The plan does not rely on one worker alone: the first may have just fallen silent.
+        // The plan does not rely on one worker alone: the first may have just gone silent.
         if !moves.is_empty() {
             lacking = lacking.saturating_sub(taken);
         }
@@ -140,16 +139,16 @@ fn share_out(
     let chunk = (limit / CHUNKS_PER_LIMIT).max(1);
     // "A pool with more than one permit is granted to at least two workers, so that a lost host
     // never silences a function; a limit of 1 has one holder." A permit that no worker holds serves
-    // as well: the next need hands it to a living worker. So no worker holds all of a pool while a
-    // second worker could use some of it. If there is no other worker, one that would have to end
-    // idle sandboxes gets the last permit.
+    // as well: the next request grants it to a live worker. So no worker holds all of a pool while
+    // a second worker could use some of it. If there is no other worker, one that would have to
+    // evict idle sandboxes gets the last permit.
     let most = if limit > 1 && usable.len() + crowded.len() > 1 {
         limit - 1
     } else {
         limit
     };
-    // A burst does not fall on a few of many workers. Together the workers can take all waiting
-    // invocations in one round.
+    // A burst is not concentrated on a few of many workers. Together the workers can take all
+    // waiting invocations in one round.
     let count = u32::try_from(usable.len()).unwrap_or(u32::MAX);
     let even = limit.div_ceil(count.max(1)).max(SHARE_MIN);
     let is_inside = |(worker, _): &(NodeId, _)| !need.outside.contains(worker);
@@ -165,8 +164,8 @@ fn share_out(
             .granted(candidate.worker, &need.pool)
             .map_or(0, |g| g.n);
         let kept_for_second = u32::from(!is_spread && has == 0 && holders == 0 && most < limit);
-        // The number is doubled each time. At the limit gateways refuse at once, so few invocations
-        // are seen to wait.
+        // The number is doubled each time. At the limit gateways reject immediately, so few
+        // invocations are seen to wait.
         let give = chunk
             .max(waiting)
             .max(has)

@@ -167,7 +167,8 @@ fn free_permits_and_no_room_is_not_a_throttle() {
     );
 }
 
-/// An account's 1,000 permits: the first need of a burst, and one of all that wait.
+/// An account's 1,000 permits: the first request of a burst, and a request for all waiting
+/// invocations.
 #[test]
 fn a_burst_is_spread_over_many_workers_and_needs_one_round_on_few() {
     for (workers, waiting, holders, largest) in [
@@ -259,7 +260,7 @@ proptest! {
 
 /// A worker with its memory full of idle sandboxes gets the last permit when there is no other
 /// second holder. Otherwise the function is served by one host alone. After the loss of that host,
-/// the function would be silent until the host's share is free again.
+/// the function would be unavailable until the host's share is free again.
 #[test]
 fn a_crowded_worker_is_the_second_holder_for_want_of_a_better_one() {
     let crowded = |id| Candidate {

@@ -1,21 +1,21 @@
 //! The distribution of provisioned concurrency. A worker's share of a version's pool is the number
-//! of sandboxes it keeps initialised. The plan is a pure function of the table and the rooms. The
-//! rules of every pool take back a share that is too large. They also take back an uneven share
-//! once another worker has room for it.
+//! of sandboxes it keeps initialised. The plan is a pure function of the table and the workers'
+//! free memory. The rules of every pool reclaim a share that is too large. They also reclaim an
+//! uneven share once another worker has room for it.
 
 use std::collections::BTreeMap;
 
 use super::{GrantChange, GrantTable, LeaderPermits};
 use crate::ids::{Incarnation, MonotonicMs, NodeId, PoolKey};
 
-/// A live worker that takes work and could run the version.
+/// A live worker that accepts work and could run the version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Host {
     /// The worker.
     pub worker: NodeId,
-    /// The life that the worker reported last.
+    /// The incarnation that the worker reported last.
     pub incarnation: Incarnation,
-    /// Memory that is not promised yet, MB. It is lowered as shares are given.
+    /// Memory that is not reserved yet, MB. It is lowered as shares are granted.
     pub room_mib: u64,
 }
 
@@ -63,13 +63,13 @@ fn plan_provision(
         .collect()
 }
 
-/// The time after which shares that differ by two or more are evened out. A worker that was silent
-/// or away while they were given can come back first. Milliseconds.
+/// The time after which shares that differ by two or more are rebalanced. A worker that was silent
+/// or offline while they were granted can come back first. Milliseconds.
 const UNEVEN_FOR_MS: u64 = 5_000;
 
 /// Returns the largest share of a pool and its new size, when a host with room has at least two
-/// less. An eighth of the difference moves at a time: a moved sandbox is missing until it is made
-/// elsewhere.
+/// less. An eighth of the difference moves at a time: a moved sandbox is missing until it is
+/// created elsewhere.
 fn plan_even(
     table: &GrantTable,
     pool: &PoolKey,
@@ -89,7 +89,7 @@ fn plan_even(
 impl LeaderPermits {
     /// Moves a version's provisioned concurrency from the worker with the largest share to the one
     /// with the smallest. This happens when the shares have been uneven for five seconds. The
-    /// shrink frees the permits; [`Self::plan_provision`] gives them anew.
+    /// shrink frees the permits; [`Self::plan_provision`] grants them again.
     pub fn plan_even(
         &mut self,
         table: &GrantTable,
@@ -118,8 +118,8 @@ impl LeaderPermits {
     }
 
     /// Moves a version's provisioned concurrency away from workers that may not run the version any
-    /// more. Gateways send nothing there, so this needs no steps. Permits in use there count until
-    /// their invocations end.
+    /// more. Gateways send nothing there, so the move need not be gradual. Permits in use there
+    /// count until their invocations complete.
     pub fn plan_leave(
         &mut self,
         table: &GrantTable,
@@ -133,8 +133,8 @@ impl LeaderPermits {
         }
     }
 
-    /// Gives out the free permits of a version's provisioned concurrency. `hosts` lose the room
-    /// that these take.
+    /// Grants the free permits of a version's provisioned concurrency. The memory they need is
+    /// deducted from `hosts`.
     pub fn plan_provision(
         &mut self,
         table: &GrantTable,

@@ -1,11 +1,11 @@
-//! The worker's half: a session of answered renewals and, per pool, a gate that lets invocations
-//! in. Each gate is plain data of its own, to be put behind a lock of its own: no lock is shared by
-//! all functions. The session is copied out ([`SessionView`]) and handed to a gate with each
-//! question.
+//! The worker's side: a session of acknowledged renewals and, per pool, a gate that admits
+//! invocations. Each gate is independent plain data, meant to sit behind its own lock, so no lock
+//! is shared by all functions. The session is copied out ([`SessionView`]) and passed to a gate
+//! with each call.
 //!
-//! Order of reads that callers must keep: the session's view first, then the clock, then the gate.
-//! A view that is a little old only makes a gate stricter, as its `until` cannot lie beyond the
-//! true one.
+//! Callers must read in this order: the session view first, then the clock, then the gate. A
+//! slightly stale view only makes a gate stricter, as its `until` cannot be later than the true
+//! one.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +15,7 @@ use super::{Grant, Renewal, RenewalReply, Shrink, ShrinkAnswer};
 use crate::ids::{GrantSequence, Incarnation, MonotonicMs, NodeId, PoolKey};
 use crate::planted::{self, Bug};
 
-/// The time that a worker waits for a share of an ended session. The leader gives the share again
+/// The time that a worker waits for a share from an expired session. The leader reissues the share
 /// within two of its ticks, unless another worker has it. Milliseconds.
 const GIVEN_AGAIN_MS: u64 = 5_000;
 
@@ -24,15 +24,15 @@ const GIVEN_AGAIN_MS: u64 = 5_000;
 pub struct SessionView {
     /// The session's number.
     pub number: u64,
-    /// The worker's life.
+    /// The worker's incarnation.
     pub incarnation: Incarnation,
-    /// The end of the session unless it is renewed.
+    /// When the session expires unless it is renewed.
     pub until: MonotonicMs,
-    /// The time when a renewal of the session was first answered. Before that the worker accepts
-    /// nothing from reserved pools.
+    /// The time when a renewal of the session was first acknowledged. Before that the worker
+    /// accepts nothing from reserved pools.
     pub answered_at: Option<MonotonicMs>,
-    /// Whether another life of this worker, or none, is a member of the cluster. Then the worker
-    /// accepts nothing ever again.
+    /// Whether another incarnation of this worker, or none, is a member of the cluster. Then the
+    /// worker accepts nothing ever again.
     pub superseded: bool,
 }
 
@@ -42,7 +42,7 @@ impl SessionView {
     }
 }
 
-/// The worker's side of its renewals. Numbers are spent, never reused within a life.
+/// The worker's side of its renewals. Session numbers are never reused within an incarnation.
 #[derive(Clone, Debug)]
 pub struct WorkerSession {
     worker: NodeId,
@@ -51,7 +51,7 @@ pub struct WorkerSession {
 }
 
 impl WorkerSession {
-    /// Makes the first session of a life that has registered. `ttl_ms` is TTL_w.
+    /// Creates the first session of a registered incarnation. `ttl_ms` is TTL_w.
     pub fn new(worker: NodeId, incarnation: Incarnation, ttl_ms: u64, now: MonotonicMs) -> Self {
         let view = SessionView {
             number: 1,
@@ -67,8 +67,8 @@ impl WorkerSession {
         }
     }
 
-    /// Returns the session now, and first ends the old one when its time is over. A session that
-    /// was never answered ends as well. Otherwise a grant given in it could last longer than the
+    /// Returns the current session, first ending the old one if it has expired. A session that was
+    /// never acknowledged expires too. Otherwise a grant issued in it could last longer than the
     /// leader waits.
     pub fn view(&mut self, now: MonotonicMs) -> SessionView {
         if self.view.is_over(now) {
@@ -79,7 +79,7 @@ impl WorkerSession {
         self.view
     }
 
-    /// Takes the answer to a renewal. An answer to an ended session is ignored.
+    /// Handles the reply to a renewal. A reply for an expired session is ignored.
     pub fn on_reply(&mut self, reply: &RenewalReply, now: MonotonicMs) {
         let current = self.view(now).number;
         match reply {
@@ -90,8 +90,8 @@ impl WorkerSession {
                 self.view.until = self.view.until.max(until);
                 self.view.answered_at = self.view.answered_at.or(Some(now));
             }
-            // A late answer: its session is spent, or belonged to an earlier life on a machine with
-            // another clock.
+            // A late reply: its session has expired, or belonged to an earlier incarnation on a
+            // machine with another clock.
             RenewalReply::Renewed { .. } => {}
             RenewalReply::Superseded => self.view.superseded = true,
         }
@@ -121,16 +121,16 @@ pub struct PoolReport {
     pub sequence: GrantSequence,
 }
 
-/// One unit of a pool in use. The type is not `Clone`: a permit is given back exactly once, to its
+/// One unit of a pool in use. The type is not `Clone`: a permit is released exactly once, to its
 /// own gate. The worker wraps it in a value that does so when dropped.
 #[derive(Debug, PartialEq, Eq)]
 #[must_use = "a permit that is not given back is lost until the worker restarts"]
 pub struct Permit(());
 
-/// Answer of a gate.
+/// The result of trying to acquire a permit from a gate.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Acquire {
-    /// The invocation may go on.
+    /// The invocation may proceed.
     Permit(Permit),
     /// The ceiling is reached; another worker may have room.
     NoPermit,
@@ -138,26 +138,26 @@ pub enum Acquire {
     Fenced,
 }
 
-/// A worker's semaphore of one pool.
+/// A worker's semaphore for one pool.
 #[derive(Clone, Debug)]
 pub struct PoolGate {
     /// Whether the pool is reserved. A reserved pool is exact, so it is fenced. The unreserved pool
-    /// goes on while controllers are away.
+    /// keeps working while controllers are unreachable.
     reserved: bool,
     ceiling: u32,
     in_flight: u32,
     sequence: GrantSequence,
-    /// Whether `sequence` is of this pool. Before that, `sequence` is the floor, which only says
-    /// that nothing older is accepted.
+    /// Whether `sequence` belongs to this pool. Before that, `sequence` is the floor, which only
+    /// says that nothing older is accepted.
     is_known: bool,
     /// The session in which the ceiling was given.
     session: u64,
 }
 
 impl PoolGate {
-    /// Makes a gate that lets nothing in yet. `floor` is the highest [`PoolReport::sequence`] of
-    /// any gate that this life of the worker has thrown away (zero if none). Without it, an old
-    /// grant repeated by the network would look new to a gate made again.
+    /// Creates a gate that admits nothing yet. `floor` is the highest [`PoolReport::sequence`] of
+    /// any gate that this worker incarnation has discarded (zero if none). Without it, an old grant
+    /// duplicated by the network would look new to a recreated gate.
     pub fn new(pool: &PoolKey, floor: GrantSequence) -> Self {
         Self {
             reserved: pool.function.is_some(),
@@ -169,7 +169,8 @@ impl PoolGate {
         }
     }
 
-    /// Takes a grant if it is new, of this life and of this session. Returns whether it was taken.
+    /// Accepts a grant if it is new and belongs to this incarnation and session. Returns whether it
+    /// was accepted.
     pub fn on_grant(&mut self, grant: &Grant, session: SessionView, now: MonotonicMs) -> bool {
         if !Self::is_current(grant.incarnation, grant.session, session, now)
             || (grant.sequence <= self.sequence && !planted::is(Bug::StaleGrantAccepted))
@@ -183,10 +184,10 @@ impl PoolGate {
         true
     }
 
-    /// Lowers the ceiling at once and answers with the number that the leader may commit. Returns
-    /// `None` when the question is about a grant older than the current one. A base newer than the
-    /// current grant counts as seen. So the grant it names, still under way, cannot raise the
-    /// ceiling after the answer.
+    /// Lowers the ceiling immediately and returns the number that the leader may commit. Returns
+    /// `None` if the request refers to a grant older than the current one. A base newer than the
+    /// current grant counts as seen, so that grant, which is still in flight, cannot raise the
+    /// ceiling after the response.
     pub fn on_shrink(
         &mut self,
         shrink: &Shrink,
@@ -195,9 +196,9 @@ impl PoolGate {
         now: MonotonicMs,
     ) -> Option<ShrinkAnswer> {
         let is_old = shrink.base < self.sequence;
-        // A gate that was thrown away and made again has nothing to lower, for any question. The
-        // answer is committed only if the base is still current. Without this, the leader could
-        // never take back a share that this worker has forgotten.
+        // A gate that was discarded and recreated has nothing to lower, whatever the request. The
+        // response is committed only if the base is still current. Without this, the leader could
+        // never reclaim a share that this worker has dropped.
         if !Self::is_current(shrink.incarnation, shrink.session, session, now)
             || (is_old && self.is_known)
         {
@@ -220,9 +221,9 @@ impl PoolGate {
         })
     }
 
-    /// Closes the gate of a worker that ends. Returns, unasked, the answer that the leader may
-    /// commit. The gate stays closed in any session: nothing older than the current grant can open
-    /// it again, and the base of a newer one is no longer current.
+    /// Closes the gate of a worker that is shutting down. Returns an unsolicited response that the
+    /// leader may commit. The gate stays closed in any session: nothing older than the current
+    /// grant can open it again, and the base of a newer one is no longer current.
     pub fn give_back(&mut self, pool: &PoolKey, worker: NodeId) -> ShrinkAnswer {
         self.ceiling = 0;
         ShrinkAnswer {
@@ -245,8 +246,8 @@ impl PoolGate {
                 || planted::is(Bug::SessionIgnored))
     }
 
-    /// Whether the ceiling does not count. It counts while the session in which it was given lasts
-    /// and is answered.
+    /// Whether the ceiling is void. It is valid while the session in which it was granted is live
+    /// and acknowledged.
     fn is_fenced(&self, session: SessionView, now: MonotonicMs) -> bool {
         session.superseded
             || (self.reserved
@@ -268,14 +269,15 @@ impl PoolGate {
         }
     }
 
-    /// Returns the time before which an invocation with a permit of this session must begin. A
-    /// later one does not begin at all. The leader expects the invocation to be over when the
-    /// function's timeout has passed after the session's end. `None` where the pool is not exact.
+    /// Returns the time before which an invocation with a permit of this session must start. A
+    /// later one does not start at all. The leader expects the invocation to have completed when
+    /// the function's timeout has passed after the session's end. `None` where the pool is not
+    /// exact.
     pub fn begin_before(&self, session: SessionView) -> Option<MonotonicMs> {
         (self.reserved && !planted::is(Bug::NoSelfFence)).then_some(session.until)
     }
 
-    /// Gives a permit back.
+    /// Releases a permit.
     pub fn release(&mut self, permit: Permit) {
         let Permit(()) = permit;
         self.in_flight = self
@@ -286,8 +288,8 @@ impl PoolGate {
 
     /// Returns the pool's report for the renewal.
     pub fn report(&self, session: SessionView, now: MonotonicMs) -> PoolReport {
-        // A ceiling of an ended session no longer counts, for good. A fence may only wait for the
-        // first answer of this session. That fence is not reported, since the ceiling opens by
+        // A ceiling from an expired session is permanently void. A fence may also just be waiting
+        // for this session's first acknowledgement. That fence is not reported, since it lifts by
         // itself.
         let is_ended = session.superseded
             || (self.reserved && (self.session != session.number || session.is_over(now)));
@@ -298,8 +300,8 @@ impl PoolGate {
         }
     }
 
-    /// Returns the ceiling as it was last given. A ceiling of an earlier session lets nothing in.
-    /// It counts here until the time when the leader would have given it again.
+    /// Returns the ceiling as it was last granted. A ceiling from an earlier session admits
+    /// nothing. It counts here until the time when the leader would have reissued it.
     pub fn last_ceiling(&self, session: SessionView, now: MonotonicMs) -> u32 {
         if self.is_lost(session, now) {
             0
@@ -309,14 +311,14 @@ impl PoolGate {
     }
 
     /// Whether the share went to other workers or its pool no longer exists. This is so when the
-    /// session of the share is over, and the leader had the time to give it again in the present
+    /// session of the share has expired, and the leader has had time to reissue it in the current
     /// one.
     fn is_lost(&self, session: SessionView, now: MonotonicMs) -> bool {
         let had_time = |at| now.since(at) >= GIVEN_AGAIN_MS;
         self.reserved && self.session != session.number && session.answered_at.is_some_and(had_time)
     }
 
-    /// Whether the gate may be thrown away: nothing runs and nothing may run. The gate's sequence
+    /// Whether the gate may be discarded: nothing runs and nothing may run. The gate's sequence
     /// then goes into the floor of later gates.
     pub fn is_idle_and_closed(&self, session: SessionView, now: MonotonicMs) -> bool {
         self.in_flight == 0 && self.last_ceiling(session, now) == 0
@@ -333,7 +335,7 @@ pub struct WorkerPermits {
 }
 
 impl WorkerPermits {
-    /// Makes a worker without grants.
+    /// Creates a worker without grants.
     pub fn new(worker: NodeId, incarnation: Incarnation, ttl_ms: u64, now: MonotonicMs) -> Self {
         Self {
             session: WorkerSession::new(worker, incarnation, ttl_ms, now),
@@ -405,7 +407,7 @@ impl WorkerPermits {
             .collect()
     }
 
-    /// Throws away gates of pools that are of no use here any more (deleted functions).
+    /// Discards gates of pools that are no longer needed here (deleted functions).
     pub fn forget_closed(&mut self, now: MonotonicMs) {
         let session = self.session.view;
         let floor = &mut self.floor;

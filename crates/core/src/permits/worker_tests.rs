@@ -141,7 +141,7 @@ fn silence_closes_reserved_pools_and_not_the_unreserved_one() {
     assert!(acquire(&mut worker, "f", TTL_MS - 1).is_some());
     assert_eq!(worker.try_acquire(&pool("f"), ms(TTL_MS)), Acquire::Fenced);
     assert!(acquire(&mut worker, "", 100 * TTL_MS).is_some());
-    // An answer to the old session, or to the new one, does not bring the old ceiling back.
+    // A reply to the old session, or to the new one, does not bring the old ceiling back.
     let session = worker.renewal(ms(101_000)).session;
     worker.on_reply(&renewed(1, 101_000), ms(101_001));
     worker.on_reply(&renewed(session, 101_000), ms(101_001));
@@ -163,8 +163,8 @@ fn time_counts_from_the_sending_of_the_renewal() {
     assert_eq!(worker.try_acquire(&pool("f"), ms(1_500)), Acquire::Fenced);
 }
 
-/// A leader may hold an old answer while the worker begins a new life on another machine. That
-/// machine's clock may be days behind.
+/// A leader may hold an old reply while the worker starts a new incarnation on another machine.
+/// That machine's clock may be days behind.
 #[test]
 fn an_answer_to_an_earlier_life_does_not_make_a_lease_for_days() {
     let mut worker = worker();
@@ -213,9 +213,9 @@ fn gate_made_again_does_not_take_an_old_grant_for_a_new_one() {
     assert!(worker.on_grant(&grant("f", 2, 12, 1), ms(3)));
 }
 
-/// A worker forgets gates that are closed and idle. The leader must still be able to take back a
-/// share that it counts there. The simulation found this: the question was older than the floor of
-/// the new gate and never answered.
+/// A worker discards gates that are closed and idle. The leader must still be able to reclaim a
+/// share that it counts there. The simulation found this: the request was older than the floor of
+/// the new gate and never got a response.
 #[test]
 fn a_share_of_which_the_gate_was_forgotten_can_be_taken_back() {
     let mut worker = worker();
@@ -243,8 +243,8 @@ fn a_share_of_which_the_gate_was_forgotten_can_be_taken_back() {
     assert!(worker.on_shrink(&shrink("f", 0, 10, 1), ms(8)).is_none());
 }
 
-/// A pool that is deleted while a worker is cut off is reclaimed, and the leader never names it to
-/// the worker again.
+/// A pool that is deleted while a worker is cut off is reclaimed, and the leader never mentions it
+/// to the worker again.
 #[test]
 fn a_share_that_is_not_given_again_after_a_silence_is_forgotten() {
     let mut worker = worker();
@@ -303,7 +303,7 @@ fn an_ending_worker_returns_unused_permits_and_admits_nothing() {
 }
 
 proptest! {
-    /// I3: repeating and reordering grants of one session ends where the newest one says.
+    /// I3: repeating and reordering grants of one session converges on the newest grant.
     #[test]
     fn newest_grant_wins_in_any_order(
         sent in prop::collection::vec((0_u32..9, 11_u64..40), 1..20).prop_shuffle(),

@@ -1,4 +1,4 @@
-//! Conditions of statements: their operators, their comparisons, and their answers for keys that a
+//! Conditions of statements: their operators, their comparisons, and their results for keys that a
 //! request does not have.
 
 use core::net::IpAddr;
@@ -14,12 +14,12 @@ const ARN_PARTS: usize = 6;
 /// Length of `2030-06-01T12:00`, bytes.
 const UP_TO_MINUTES: usize = 16;
 
-/// The kind of a comparison of two values.
+/// The kind of comparison between two values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Test {
     /// Text. `BinaryEquals` uses it too, since it compares base64.
     Equal,
-    /// Text in any case, and booleans.
+    /// Case-insensitive text, and booleans.
     EqualInAnyCase,
     /// Text with wildcards.
     Like,
@@ -27,7 +27,7 @@ enum Test {
     Arn,
     /// A number, or a time as seconds since 1970.
     Ordered(Scale, Order),
-    /// An address in a network.
+    /// An IP address within a network.
     Ip,
     /// Whether the key is absent.
     Null,
@@ -48,7 +48,7 @@ enum Order {
     GreaterOrEqual,
 }
 
-/// The values of a key that have to match.
+/// Which of a key's values have to match.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Quantity {
     /// The only value that the key has.
@@ -211,8 +211,8 @@ impl Scale {
     }
 }
 
-/// Returns a time as seconds since 1970. The text is in the form of W3C's note on ISO 8601: a whole
-/// time, a day, or a time without seconds (`2030-06-01T12:00Z`).
+/// Returns a time as seconds since 1970. The text is in the form of W3C's note on ISO 8601: a full
+/// timestamp, a day, or a time without seconds (`2030-06-01T12:00Z`).
 fn seconds(text: &str) -> Option<f64> {
     let parse = |text: &str| OffsetDateTime::parse(text, &Rfc3339).ok();
     let of_minute = || {

@@ -1,6 +1,6 @@
-//! The decision of all policies that apply to a request. "An explicit deny in any policy overrides
-//! any allow". Identities are limited by their boundary and session. Resources allow the principals
-//! that they name. The rules are those of "Policy evaluation logic" in IAM's guide.
+//! Combined evaluation of all policies that apply to a request. "An explicit deny in any policy
+//! overrides any allow". Identities are limited by their boundary and session. Resources allow the
+//! principals that they name. The rules are those of "Policy evaluation logic" in IAM's guide.
 
 use super::{Policy, Request, Said};
 
@@ -19,7 +19,7 @@ pub struct Policies<'a> {
     pub is_own: bool,
 }
 
-/// The kind of policy that a refusal comes from.
+/// The kind of policy that a denial comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Source {
     /// Policies of the caller and its groups.
@@ -32,26 +32,26 @@ pub enum Source {
     Resource,
 }
 
-/// The reason for a refusal.
+/// The reason for a denial.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Refusal {
     /// Whether a statement denies the request. Otherwise no statement allows it.
     pub is_explicit: bool,
-    /// The kind of policy that refuses.
+    /// The kind of policy that caused the denial.
     pub by: Source,
 }
 
-/// The decision about a request.
+/// The authorization decision for a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Decision {
     /// The request is allowed.
     Allowed,
-    /// The request is refused.
+    /// The request is denied.
     Refused(Refusal),
 }
 
 impl Refusal {
-    /// Returns AWS's text for the user.
+    /// Returns AWS's error message.
     pub fn text(self, request: &Request<'_>) -> String {
         let caller = request.callers.first().copied().unwrap_or_default();
         let Request {
@@ -78,14 +78,14 @@ impl Refusal {
     }
 }
 
-/// Returns the joint answer of several policies of one kind.
+/// Returns the combined result of several policies of one kind.
 fn together(policies: &[&Policy], request: &Request<'_>) -> Said {
     let said = policies.iter().map(|policy| policy.said(request));
     said.max().unwrap_or(Said::Nothing)
 }
 
 impl Policies<'_> {
-    /// Decides a request.
+    /// Evaluates a request.
     pub fn decide(&self, request: &Request<'_>) -> Decision {
         let refused = |is_explicit, by| Decision::Refused(Refusal { is_explicit, by });
         let identity = together(&self.identity, request);

@@ -1,4 +1,4 @@
-//! Tests of the decisions of several policies: a table, and properties that hold of all of them.
+//! Tests of the decisions of several policies: a table, and properties that hold for all of them.
 
 use proptest::prelude::*;
 
@@ -113,8 +113,8 @@ fn policies_of_all_kinds_decide_for_a_user() {
             true,
             "with an explicit deny in a session policy",
         ),
-        // A resource that names the user is enough, past the user's boundary too. A resource that
-        // names the account is not.
+        // A resource that names the user is enough, even beyond the user's boundary. A resource
+        // that names the account is not.
         ("", "other", "", me, true, ""),
         ("", "", "", "Allow \"*\"", true, ""),
         ("", "", "", account, true, NO_IDENTITY),

@@ -1,6 +1,6 @@
-//! The check for documents that have a member of an element twice. Readers keep only the last one.
-//! Of two `StringEquals` in a `Condition`, the second alone would count, and it would allow more
-//! than both.
+//! Detects documents with a duplicate key in an element. Parsers keep only the last one: of two
+//! `StringEquals` in a `Condition`, only the second would apply, which would allow more than both
+//! together.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -8,14 +8,14 @@ use std::fmt;
 use serde::de::{Deserialize, Deserializer, Error, MapAccess, SeqAccess, Visitor};
 
 /// "Individual elements must not contain multiple instances of the same key." An error names the
-/// repeated key and its place. Source:
+/// repeated key and its location. Source:
 /// <https://docs.aws.amazon.com/IAM/latest/UserGuide/reference_policies_grammar.html>
 pub(super) fn check(text: &str) -> Result<(), String> {
     let read = crate::json::from_str::<Distinct>(text);
     read.map(drop).map_err(|error| error.to_string())
 }
 
-/// Any JSON without repeated members. Its other contents are not kept.
+/// Any JSON without duplicate keys. Its contents are discarded.
 struct Distinct;
 
 impl<'de> Deserialize<'de> for Distinct {

@@ -8,7 +8,7 @@ use super::{Effect, LANGUAGE, Policy, Request, Said, Statement, Values};
 /// A statement that denies a request, or that would allow it if a condition key were known.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Cause<'a> {
-    /// The position in the policy, from 1.
+    /// The 1-based position in the policy.
     pub number: usize,
     /// The statement.
     pub statement: &'a Statement,
@@ -78,8 +78,8 @@ impl Policy {
         applying.map(|statement| statement.effect).collect()
     }
 
-    /// Returns the condition keys that the request lacks, of the statements about its action and
-    /// resource.
+    /// Returns the condition keys that the request lacks, from the statements that cover its action
+    /// and resource.
     pub fn missing_keys(&self, request: &Request<'_>) -> Vec<&str> {
         if is_oversized(request) {
             return Vec::new();

@@ -1,5 +1,4 @@
-//! The rules for accepted documents: policies of a resource, policies of an identity, and trust
-//! policies of roles.
+//! Validation rules for resource policies, identity policies and role trust policies.
 
 use std::collections::BTreeSet;
 
@@ -18,7 +17,7 @@ fn malformed(text: impl Into<String>) -> Error {
 }
 
 impl Policy {
-    /// Reads a document that a user wrote for the function, version or alias of this ARN.
+    /// Parses a document that a user wrote for the function, version or alias of this ARN.
     pub fn parse(text: &str, resource: &str) -> Result<Self> {
         let invalid = |why: String| Error::new(ErrorCode::InvalidParameterValue, why);
         let policy: Self = crate::json::from_str(text)
@@ -63,16 +62,16 @@ impl Policy {
         Ok(policy)
     }
 
-    /// Reads a new document of an identity, a boundary or a session. Only new documents are refused
-    /// for these faults; existing ones may have them. An existing document that could not be read
-    /// would deny nothing.
+    /// Parses a new document of an identity, a boundary or a session. Only new documents are
+    /// rejected for these errors; existing ones may have them. An existing document that could not
+    /// be parsed would deny nothing.
     pub fn of_new_identity(text: &str) -> Result<Self> {
         let policy = Self::of_identity(text)?;
         policy.check_new(text).map_err(malformed)?;
         Ok(policy)
     }
 
-    /// Reads a document of an identity, a boundary or a session.
+    /// Parses a document of an identity, a boundary or a session.
     pub fn of_identity(text: &str) -> Result<Self> {
         let policy = Self::read(text)?;
         for statement in &policy.statement {
@@ -98,8 +97,8 @@ impl Policy {
         Ok(policy)
     }
 
-    /// Reads a new trust policy of a role. Only new policies are refused for these faults; existing
-    /// ones may have them.
+    /// Parses a new trust policy of a role. Only new policies are rejected for these errors;
+    /// existing ones may have them.
     pub fn of_new_trust(text: &str) -> Result<Self> {
         let policy = Self::of_trust(text)?;
         if policy.statement.iter().any(|s| s.not_principal.is_some()) {
@@ -111,8 +110,8 @@ impl Policy {
         Ok(policy)
     }
 
-    /// Refuses a new document with an effect that differs from its text. The reasons are a repeated
-    /// member, and a principal that matches no caller.
+    /// Rejects a new document that would not do what it appears to say: one with a duplicate key,
+    /// or with a principal that matches no caller.
     fn check_new(&self, text: &str) -> Result<(), String> {
         distinct::check(text).map_err(|twice| format!("Syntax errors in policy: {twice}."))?;
         match self.statement.iter().find_map(Statement::nobody) {
@@ -121,7 +120,7 @@ impl Policy {
         }
     }
 
-    /// Reads the trust policy of a role.
+    /// Parses the trust policy of a role.
     pub fn of_trust(text: &str) -> Result<Self> {
         let policy = Self::read(text)?;
         for statement in &policy.statement {
@@ -139,7 +138,7 @@ impl Policy {
         Ok(policy)
     }
 
-    /// Reads a document that a user wrote for the bucket of this ARN and its objects.
+    /// Parses a document that a user wrote for the bucket of this ARN and its objects.
     pub fn of_bucket(text: &str, bucket: &str) -> Result<Self> {
         let members: serde_json::Map<String, serde_json::Value> = crate::json::from_str(text)
             .map_err(|_| malformed("Policies must be valid JSON and the first byte must be '{'"))?;
@@ -170,7 +169,7 @@ impl Policy {
         Ok(policy)
     }
 
-    /// Reads a document, with the checks that all kinds share.
+    /// Parses a document, with the checks that all kinds share.
     fn read(text: &str) -> Result<Self> {
         let value: serde_json::Value = crate::json::from_str(text)
             .map_err(|_| malformed("This policy contains invalid Json"))?;
@@ -202,7 +201,7 @@ impl Policy {
         Ok(policy)
     }
 
-    /// Returns an id that two statements have. An empty id does not count as an id.
+    /// Returns an id that two statements share. An empty id does not count as an id.
     fn repeated_sid(&self) -> Option<&str> {
         let mut known = BTreeSet::new();
         let sids = self.statement.iter().filter_map(|s| s.sid.as_deref());
@@ -216,7 +215,7 @@ impl Statement {
         self.principal.is_some() != self.not_principal.is_some()
     }
 
-    /// Refuses a statement that does not say whom it is for.
+    /// Rejects a statement that has no principal.
     fn check_principal(&self) -> Result<()> {
         if !self.names_principal() {
             return Err(malformed("Missing required field Principal"));
@@ -266,8 +265,8 @@ impl Principal {
 mod tests {
     use super::*;
 
-    /// Of two operators of one name, the second alone would count. A `Deny` for a principal that
-    /// matches no caller would deny nothing.
+    /// Of two operators with the same name, only the second would apply. A `Deny` for a principal
+    /// that matches no caller would deny nothing.
     #[test]
     fn new_documents_say_what_they_seem_to_say() {
         let twice = r#"{"Version":"2012-10-17","Statement":{"Effect":"Allow","Action":"*","Resource":"*","Condition":{"StringEquals":{"a:b":"c"},"StringEquals":{"d:e":"f"}}}}"#;

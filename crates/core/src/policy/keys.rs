@@ -1,7 +1,8 @@
 //! The condition keys that AWS sets for each action.
 //!
-//! A key that AWS would set and that a request does not have is *unknown*. An `Allow` that depends on
-//! it does not apply, and a `Deny` does. So a key that a service forgets never grants access.
+//! A key that AWS would set and that a request does not have is *unknown*. An `Allow` that depends
+//! on it does not apply, and a `Deny` does. So a key that a service fails to set never grants
+//! access.
 //!
 //! `cargo xtask models` writes `actions.json` from AWS's Service Authorization Reference:
 //! <https://docs.aws.amazon.com/service-authorization/latest/reference/>
@@ -35,7 +36,7 @@ const LISTS: [&str; 3] = [
     "ecr:DescribeRepositories",
 ];
 
-/// An action of IAM.
+/// An IAM action.
 #[derive(Debug, Deserialize)]
 struct Action {
     /// The types of its resources. A required type ends with `*`.
@@ -96,7 +97,7 @@ impl Request<'_> {
         keys.find(|key| self.is_unknown(key))
     }
 
-    /// Whether the request is about a resource that it does not name, and that `pattern` may match.
+    /// Whether the request targets a resource that it does not name, and that `pattern` may match.
     pub(super) fn may_be_about(&self, pattern: &str) -> bool {
         if self.resource != "*" || pattern == "*" {
             return false;

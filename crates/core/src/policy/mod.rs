@@ -1,13 +1,13 @@
 //! Policies in IAM's language: policies of resources, identities and sessions, and trust policies
-//! of roles. This module has the documents, and the answer of one document to a request. Other
-//! modules have the rest:
+//! of roles. This module has the documents, and the evaluation of a request against one document.
+//! Other modules have the rest:
 //!
 //! - `grammar` and `distinct`: the rules for accepted documents.
 //! - `condition`: the comparisons of conditions.
 //! - `keys`: the condition keys that AWS sets, and the rule for unknown ones.
 //! - `explain`: the statements behind a decision.
 //! - `pattern`: text with wildcards and variables.
-//! - `decide`: the joint answer of several policies.
+//! - `decide`: the combined result of several policies.
 
 mod condition;
 mod decide;
@@ -107,14 +107,14 @@ pub enum Principal {
 pub enum Effect {
     /// Allows a request that no statement denies.
     Allow,
-    /// Outweighs every `Allow`.
+    /// Overrides every `Allow`.
     Deny,
 }
 
 /// The conditions: operator, then key, then the values that the key is compared with.
 pub type Conditions = BTreeMap<String, BTreeMap<String, Values>>;
 
-/// One statement; its members are in AWS's order.
+/// One statement; its fields are in AWS's order.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", deny_unknown_fields)]
 pub struct Statement {
@@ -127,19 +127,19 @@ pub struct Statement {
     /// they apply to their owner.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub principal: Option<Principal>,
-    /// The excepted principals, in place of `principal`. The statement applies to all others.
+    /// The excluded principals, in place of `principal`. The statement applies to all others.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub not_principal: Option<Principal>,
     /// Operations, with wildcards.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub action: Option<Values>,
-    /// The excepted operations, in place of `action`. The statement applies to all others.
+    /// The excluded operations, in place of `action`. The statement applies to all others.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub not_action: Option<Values>,
     /// ARNs, with wildcards and variables.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub resource: Option<Values>,
-    /// The excepted resources, in place of `resource`. The statement applies to all others.
+    /// The excluded resources, in place of `resource`. The statement applies to all others.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub not_resource: Option<Values>,
     /// The conditions, which must all hold.
@@ -193,7 +193,7 @@ fn one_or_many<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Vec<Statemen
     })
 }
 
-/// A request in the form that policies check.
+/// A request in the form that policies evaluate.
 #[derive(Clone, Copy, Debug)]
 pub struct Request<'a> {
     /// ARNs of the caller: its own, then that of the role of its session. For a service, the
@@ -231,14 +231,14 @@ impl<'a> Request<'a> {
     }
 }
 
-/// The answer of one policy to a request.
+/// The result of evaluating one policy against a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Said {
     /// No statement applies.
     Nothing,
-    /// Allowed to the account, which may allow it to its identities.
+    /// Allowed for the account, which may delegate it to its identities.
     ToAccount,
-    /// Allowed to the role of the caller's session.
+    /// Allowed for the role of the caller's session.
     ToRole,
     /// Allowed.
     Allow,
@@ -247,12 +247,12 @@ pub enum Said {
 }
 
 impl Policy {
-    /// Makes a policy of one statement, as Lambda does.
+    /// Builds a policy with one statement, as Lambda does.
     pub fn of(statement: Statement) -> Self {
         Self::of_all(vec![statement])
     }
 
-    /// Makes such a policy of several statements.
+    /// Builds such a policy with several statements.
     pub fn of_all(statement: Vec<Statement>) -> Self {
         Self {
             version: language(),
@@ -285,7 +285,7 @@ impl Policy {
         self.statement.iter().any(|s| s.sid.as_deref() == Some(sid))
     }
 
-    /// Returns the policy's answer to a request.
+    /// Evaluates a request against the policy.
     pub fn said(&self, request: &Request<'_>) -> Said {
         if pattern::is_oversized(request) {
             return Said::Deny;
@@ -327,7 +327,7 @@ impl Policy {
 }
 
 impl Statement {
-    /// Makes a statement without any content.
+    /// Creates an empty statement.
     pub fn new(effect: Effect) -> Self {
         Self {
             sid: None,
@@ -356,7 +356,7 @@ impl Statement {
             (Some(principal), _) => principal.reach(request.callers),
             // "`NotPrincipal` must be used with `"Effect":"Deny"`."
             (None, Some(_)) if self.effect == Effect::Allow => Said::Nothing,
-            // An excepted account stands for its root user alone, not for all its identities.
+            // An excluded account stands for its root user alone, not for all its identities.
             (None, Some(others)) if others.reach(request.callers) > Said::ToAccount => {
                 Said::Nothing
             }
@@ -387,8 +387,8 @@ impl Statement {
         if applies { reach } else { Said::Nothing }
     }
 
-    /// Whether the statement excepts a value with an unknown variable. Such a value matches
-    /// nothing, so nothing is excepted and every request passes. That is right for a `Deny` alone.
+    /// Whether the statement excludes a value with an unknown variable. Such a value matches
+    /// nothing, so nothing is excluded and every request passes. That is correct only for a `Deny`.
     fn excepts_unknown(&self, request: &Request<'_>) -> bool {
         let is_unknown = |of: &str| Pattern::exact(of, request, true).is_none();
         let resources = self.not_resource.as_ref();
@@ -402,7 +402,7 @@ impl Statement {
     }
 }
 
-/// Whether one of the wanted values matches, or none of the excepted ones does. A trust policy
+/// Whether one of the listed values matches, or none of the excluded ones does. A trust policy
 /// names no resource: its resource is the policy's role.
 fn is_of(
     wanted: Option<&Values>,
@@ -438,8 +438,8 @@ impl Principal {
     }
 }
 
-/// Returns the way in which a principal of the kind `AWS` names the caller. An account, or its
-/// root, stands for all its identities.
+/// Returns how a principal of the kind `AWS` names the caller. An account, or its root, stands for
+/// all its identities.
 fn aws_reach(named: &str, callers: &[&str]) -> Said {
     let own = callers.first().copied().unwrap_or_default();
     let account = Arn::parts(own).account;

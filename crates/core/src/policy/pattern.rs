@@ -6,8 +6,9 @@ use hearth_bounded::wildcard::{self, Token};
 
 use super::Request;
 
-/// The longest resource or value of a condition key, and the most bytes of all values. Ours: ARNs
-/// have at most 2,048 characters. Each pattern of a policy may have to read all of them.
+/// The longest resource or value of a condition key, and the maximum total bytes of all values.
+/// Hearth's own limit: ARNs have at most 2,048 characters. Each pattern of a policy may have to
+/// read all of them.
 const VALUE_MAX_BYTES: usize = 16 << 10;
 const VALUES_MAX_BYTES: usize = 256 << 10;
 /// The bytes that each value counts for besides its text, which limits their number.
@@ -38,7 +39,7 @@ pub(super) fn is_oversized(request: &Request<'_>) -> bool {
 }
 
 impl<'a> Pattern<'a> {
-    /// Makes a pattern with wildcards. Variables are replaced by their values if `has_variables`.
+    /// Builds a pattern with wildcards. Variables are replaced by their values if `has_variables`.
     /// Returns `None` if the request has no value for one of them: "the value is effectively null",
     /// and matches nothing.
     pub(super) fn new(text: &'a str, request: &Request<'a>, has_variables: bool) -> Option<Self> {
@@ -50,7 +51,7 @@ impl<'a> Pattern<'a> {
         Self::read(text, request, has_variables, literal)
     }
 
-    /// Makes the pattern of an action, for a comparison in lower case.
+    /// Builds the pattern for an action, for a comparison in lower case.
     pub(super) fn of_action(text: &'a str) -> Self {
         let mut tokens = Vec::new();
         wildcard::tokenize(text, &mut tokens);
@@ -90,7 +91,7 @@ impl<'a> Pattern<'a> {
     }
 
     /// Returns the parts of the pattern between colons, at most `parts`. The last part holds the
-    /// whole rest.
+    /// remainder.
     pub(super) fn parts(&self, parts: usize) -> Vec<Pattern<'_>> {
         let (mut done, mut part) = (Vec::new(), Vec::new());
         for token in &self.0 {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::{Conditions, Effect, Principal, Statement, Values};
 use crate::error::{Error, ErrorCode, Result};
 
-/// The members of an `AddPermission` request. The statement is made of them.
+/// The fields of an `AddPermission` request, from which the statement is built.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Permission {
     /// The statement's id.

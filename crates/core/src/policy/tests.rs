@@ -264,7 +264,7 @@ fn actions_and_resources_may_be_excepted_and_have_variables() {
             r#""Action":"*","Resource":"arn:aws:lambda:*:*:function:${aws:nothing, 'f'}""#,
             true,
         ),
-        // A star in a variable's value is no wildcard.
+        // A star in a variable's value is not a wildcard.
         (
             r#""Action":"*","Resource":"arn:aws:lambda:*:*:function:${aws:tag}""#,
             false,
@@ -280,7 +280,8 @@ fn actions_and_resources_may_be_excepted_and_have_variables() {
         r#"{"Effect":"Allow","Action":"*","Resource":"arn:aws:lambda:*:function:${aws:username}"}"#;
     for (version, expected) in [
         (r#""Version":"2012-10-17","#, true),
-        // The old language has no variables. It applies where a document names no version.
+        // The old policy language version has no variables. It applies where a document names no
+        // version.
         (r#""Version":"2008-10-17","#, false),
         ("", false),
     ] {

@@ -10,8 +10,8 @@ const MONTHS: [&str; 12] = [
     "JAN", "FEB", "MAR", "APR", "MAY", "JUN", "JUL", "AUG", "SEP", "OCT", "NOV", "DEC",
 ];
 const WEEKDAYS: [&str; 7] = ["SUN", "MON", "TUE", "WED", "THU", "FRI", "SAT"];
-/// The days that are looked at for the next match. The longest pause is between two days of the
-/// 29th of February that are Mondays, around the year 2100.
+/// The number of days searched for the next match. The longest gap is between two February 29ths
+/// that are Mondays, around the year 2100.
 const SEARCHED_DAYS: usize = 41 * 366;
 
 /// A cron expression.
@@ -24,26 +24,26 @@ pub struct Cron {
     years: BTreeSet<u8>,
 }
 
-/// The years are stored as their distance from this one.
+/// The years are stored as an offset from this one.
 const FIRST_YEAR: i32 = 1970;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Days {
     OfMonth(BTreeSet<u8>),
     LastOfMonth,
-    /// The working day next to a day of the month: `15W`.
+    /// The working day nearest to a day of the month: `15W`.
     Workday(u8),
     LastWorkday,
     /// Sunday is 1.
     OfWeek(BTreeSet<u8>),
-    /// A day of the week, and its place in the month: `SUN#1`.
+    /// A day of the week, and its occurrence in the month: `SUN#1`.
     Nth(u8, u8),
-    /// The last one of a day of the week in the month: `FRIL`.
+    /// The last occurrence of a day of the week in the month: `FRIL`.
     LastOfWeek(u8),
 }
 
 impl Cron {
-    /// Reads the six fields. One of the two fields for days must be `?`.
+    /// Parses the six fields. One of the two fields for days must be `?`.
     pub(super) fn parse(text: &str) -> Option<Self> {
         let fields: Vec<&str> = text.split_whitespace().collect();
         let [minutes, hours, day, month, weekday, years] = fields[..] else {
@@ -108,8 +108,8 @@ fn days_of_week(field: &str) -> Option<Days> {
     }
 }
 
-/// Reads one number of a range or its name. `names` are the names of the numbers from 1. The result
-/// of a year is its distance from 1970.
+/// Parses one number of a range or its name. `names` are the names of the numbers from 1. A year is
+/// returned as an offset from 1970.
 fn one(text: &str, range: RangeInclusive<u16>, names: &[&str]) -> Option<u8> {
     let mut all = names.iter();
     let named = all.position(|name| name.eq_ignore_ascii_case(text));
@@ -127,7 +127,7 @@ fn small(number: u16) -> Option<u8> {
     .ok()
 }
 
-/// Reads a field: `*`, `3`, `MON-FRI`, `1,15`, `0/6` or `8-17/2`.
+/// Parses a field: `*`, `3`, `MON-FRI`, `1,15`, `0/6` or `8-17/2`.
 fn numbers(field: &str, range: RangeInclusive<u16>, names: &[&str]) -> Option<BTreeSet<u8>> {
     let number = |text: &str| one(text, range.clone(), names);
     let (least, most) = (small(*range.start())?, small(*range.end())?);

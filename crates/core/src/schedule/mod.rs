@@ -9,13 +9,14 @@ use time::{Date, Month, OffsetDateTime, PrimitiveDateTime, Time};
 pub use cron::Cron;
 
 const MINUTE_MS: u64 = 60 * 1_000;
-/// Local times in a row that a zone may not have. A clock is set forward by few hours.
+/// The maximum number of consecutive local times that a zone may skip. Clocks are set forward by a
+/// few hours at most.
 const SKIPPED_MAX: usize = 24 * 60;
 
-/// The times of something that happens by the clock.
+/// When a scheduled event fires.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Schedule {
-    /// Each time this many milliseconds after the time before.
+    /// A fixed interval, in milliseconds.
     Rate(u64),
     /// The local times of a cron expression.
     Cron(Cron),
@@ -25,15 +26,15 @@ pub enum Schedule {
 
 /// A time zone.
 pub trait Zone {
-    /// Returns the local time at a time.
+    /// Converts an instant to local time.
     fn local(&self, at: OffsetDateTime) -> PrimitiveDateTime;
 
-    /// Returns the first time with this local time. A clock that is set forward skips local times,
-    /// and `None` stands for their absence.
+    /// Returns the first instant with this local time, or `None` if it was skipped when clocks were
+    /// set forward.
     fn at(&self, local: PrimitiveDateTime) -> Option<OffsetDateTime>;
 }
 
-/// Universal time.
+/// Coordinated Universal Time.
 #[derive(Clone, Copy, Debug)]
 pub struct Utc;
 
@@ -49,7 +50,7 @@ impl Zone for Utc {
 }
 
 impl Schedule {
-    /// Reads an expression. Returns `None` if the expression is invalid.
+    /// Parses an expression. Returns `None` if the expression is invalid.
     pub fn parse(text: &str) -> Option<Self> {
         let (name, inner) = text.strip_suffix(')')?.split_once('(')?;
         match name {
@@ -64,7 +65,7 @@ impl Schedule {
     /// is no such time.
     ///
     /// A rate counts from `after_ms`. Local times that a zone skips are skipped, and local times
-    /// that come twice count once, as in AWS's guide ("Daylight savings time on EventBridge
+    /// that occur twice count once, as in AWS's guide ("Daylight savings time on EventBridge
     /// Scheduler").
     pub fn next(&self, after_ms: u64, zone: &impl Zone) -> Option<u64> {
         let after = i64::try_from(after_ms / 1_000).ok()?;
@@ -86,7 +87,7 @@ impl Schedule {
     }
 }
 
-/// Reads `5 minutes`. One is `1 minute`, and all other numbers have the plural.
+/// Parses `5 minutes`. One is `1 minute`, and all other numbers have the plural.
 fn rate(text: &str) -> Option<u64> {
     let (count, unit) = text.split_once(' ')?;
     let is_number = count.bytes().all(|byte| byte.is_ascii_digit());
@@ -104,7 +105,7 @@ fn rate(text: &str) -> Option<u64> {
     count.checked_mul(minutes * MINUTE_MS)
 }
 
-/// Reads `2026-12-24T18:00:00`.
+/// Parses `2026-12-24T18:00:00`.
 fn at(text: &str) -> Option<PrimitiveDateTime> {
     let (date, time) = text.split_once('T')?;
     let numbers = |text: &str, mark: char| -> Option<[u16; 3]> {

@@ -88,7 +88,7 @@ fn invalid_expressions_are_refused() {
     }
 }
 
-/// Central Europe in 2026: one hour before universal time, two hours from March to October.
+/// Central Europe in 2026: one hour ahead of UTC, two hours from March to October.
 struct Berlin;
 
 impl Berlin {

@@ -12,12 +12,12 @@ use crate::ids::Digest;
 
 /// A type that is stored as a document.
 pub trait Stored: Serialize + DeserializeOwned + Send {
-    /// Service and kind: `ssm/parameter`. The name never changes, as the log has it.
+    /// Service and kind: `ssm/parameter`. The name never changes, as it is stored in the log.
     const KIND: &'static str;
     /// Version of the type's JSON. New optional fields need no new version.
     const SCHEMA: u16 = 1;
-    /// Members that are stored in the secret part, and not in the body: `settings.password`. A path
-    /// goes through all items of a list. A mirror has no secret part, so the members of mirrored
+    /// Fields that are stored in the secret part, and not in the body: `settings.password`. A path
+    /// goes through all items of a list. A mirror has no secret part, so the fields of mirrored
     /// types need defaults.
     const SECRET: &'static [&'static str] = &[];
 
@@ -27,7 +27,7 @@ pub trait Stored: Serialize + DeserializeOwned + Send {
     }
 }
 
-/// A blob that a document refers to. The blob store keeps it as long as the document exists, and
+/// A blob that a document refers to. The blob store retains it as long as the document exists, and
 /// its size counts as code storage of the account.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Blob {
@@ -37,11 +37,11 @@ pub struct Blob {
     pub size_bytes: u64,
 }
 
-/// A document as the store keeps it.
+/// A document as it is stored.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Document {
-    /// Log index of the last write of the document. A document that was deleted and made again
-    /// never has one of its earlier revisions.
+    /// Log index of the last write of the document. A document that was deleted and recreated never
+    /// gets one of its earlier revisions.
     pub revision: u64,
     /// The content.
     pub content: Content,
@@ -90,7 +90,7 @@ impl Content {
 pub struct Body(Arc<RawValue>);
 
 impl Body {
-    /// Makes the JSON of a value.
+    /// Serializes a value to JSON.
     ///
     /// # Errors
     /// The value has no JSON form: a map in it has keys that are not strings.
@@ -98,7 +98,7 @@ impl Body {
         serde_json::value::to_raw_value(value).map(|raw| Self(raw.into()))
     }
 
-    /// Reads the value.
+    /// Deserializes the value.
     ///
     /// # Errors
     /// The JSON is not of this type.
@@ -111,8 +111,7 @@ impl Body {
         self.0.get().len()
     }
 
-    /// Whether the JSON has no byte. This is never so, since every JSON value has at least one
-    /// byte.
+    /// Whether the JSON is empty. This is never true, since every JSON value has at least one byte.
     pub fn is_empty(&self) -> bool {
         self.0.get().is_empty()
     }
@@ -132,7 +131,7 @@ impl fmt::Debug for Body {
     }
 }
 
-/// A text that never reaches a disk or a log in clear.
+/// A text that never reaches a disk or a log in plaintext.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Secret {
     /// The text itself, between a gateway and a controller.

@@ -12,10 +12,10 @@ use super::{
 use crate::ids::AccountId;
 use crate::planted::{self, Bug};
 
-/// Most documents in one answer, even if a query asks for more.
+/// The maximum number of documents in one response, even if a query requests more.
 const PAGE_MAX: usize = 1_000;
-/// Most bytes of bodies in one answer: a quarter of the largest gRPC message. A page has at least
-/// one document, even a larger one.
+/// The maximum total body bytes in one response: a quarter of the largest gRPC message. A page has
+/// at least one document, even a larger one.
 const PAGE_BYTES: usize = 2 << 20;
 
 /// Documents by name.
@@ -29,7 +29,7 @@ type All = BTreeMap<AccountId, BTreeMap<String, ByName>>;
 #[serde(from = "All")]
 pub struct Documents {
     all: All,
-    /// Documents that refer to blobs. This index follows from `all`.
+    /// Documents that refer to blobs. This index is derived from `all`.
     with_blobs: BTreeMap<AccountId, BTreeSet<Key>>,
     sizes: Sizes,
 }
@@ -71,10 +71,10 @@ impl Serialize for Documents {
     }
 }
 
-/// An answer to a [`DocumentQuery`].
+/// A response to a [`DocumentQuery`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Page {
-    /// Documents by name. A document that was asked for by its key and does not exist is left out.
+    /// Documents by name. A document that was requested by its key and does not exist is omitted.
     pub documents: Vec<(Key, Document)>,
     /// Whether there are more documents after the last one.
     pub more: bool,
@@ -86,11 +86,11 @@ impl Documents {
         self.all.is_empty()
     }
 
-    /// Carries out a transaction where there are no functions. `revision` is greater than that of
-    /// all transactions before.
+    /// Applies a transaction where there are no functions. `revision` is greater than that of all
+    /// earlier transactions.
     ///
     /// # Errors
-    /// A check does not hold. Nothing was changed.
+    /// A check failed. Nothing was changed.
     pub fn transact(&mut self, revision: u64, transaction: &Transaction) -> Result<(), Conflict> {
         self.check(transaction, |_| false)?;
         self.write(revision, transaction);
@@ -98,10 +98,10 @@ impl Documents {
     }
 
     /// Checks the conditions of a transaction. `is_used` says whether a function of the account
-    /// names an ARN.
+    /// references an ARN.
     ///
     /// # Errors
-    /// A check does not hold.
+    /// A check failed.
     pub fn check(
         &self,
         transaction: &Transaction,
@@ -114,7 +114,7 @@ impl Documents {
         }
     }
 
-    /// Makes the changes of a transaction whose checks hold.
+    /// Applies the writes of a transaction whose checks passed.
     pub fn write(&mut self, revision: u64, transaction: &Transaction) {
         for write in &transaction.writes {
             self.write_one(&transaction.account, revision, write);
@@ -192,7 +192,7 @@ impl Documents {
         documents.flat_map(|document| &document.content.blobs)
     }
 
-    /// The same of all accounts.
+    /// The blobs that documents of all accounts refer to, once for each document.
     pub fn blobs(&self) -> impl Iterator<Item = &Blob> {
         let accounts = self.with_blobs.keys();
         accounts.flat_map(|account| self.blobs_of(account))
@@ -253,7 +253,7 @@ impl Documents {
             .take_while(move |(name, _)| name.starts_with(begin))
     }
 
-    /// Returns the answer to a query.
+    /// Runs a query.
     pub fn query(&self, account: &AccountId, query: &DocumentQuery) -> Page {
         match query {
             DocumentQuery::Get(keys) => {
@@ -290,7 +290,7 @@ fn changed(
     }
 }
 
-/// Returns as many documents as fit into an answer.
+/// Returns as many documents as fit into a response.
 fn page<'a>(found: impl Iterator<Item = (Key, &'a Document)>, limit: usize) -> Page {
     let limit = limit.clamp(1, PAGE_MAX);
     let mut page = Page::default();

@@ -1,9 +1,9 @@
 //! The replicated document store: its types, and the rules for transactions.
 //!
-//! A document is one thing that a service keeps for an account: a parameter, a secret, a queue. Its
-//! body is the service's own JSON, which the store does not read. A handler reads documents,
-//! decides, and sends a [`Transaction`]. The writes are made if all checks hold, and none is made
-//! otherwise. So a new service needs no new command in the log.
+//! A document is one thing that a service stores for an account: a parameter, a secret, a queue.
+//! Its body is the service's own JSON, which the store does not read. A handler reads documents,
+//! decides, and sends a [`Transaction`]. The writes are applied if all checks pass, and otherwise
+//! none is. So a new service needs no new command in the log.
 
 mod document;
 mod documents;
@@ -17,8 +17,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::ids::AccountId;
 
-/// Most checks and most writes of one transaction. The limit is ours, and bounds the work of
-/// `apply`.
+/// The maximum number of checks, and of writes, in one transaction. The limit is ours, and bounds
+/// the work of `apply`.
 pub const TRANSACTION_MAX: usize = 100;
 
 /// The name of a document within its account.
@@ -31,7 +31,7 @@ pub struct Key {
 }
 
 impl Key {
-    /// Makes the key of a document.
+    /// Builds the key of a document.
     pub fn new(kind: impl Into<String>, name: impl Into<String>) -> Self {
         Self {
             kind: kind.into(),
@@ -40,17 +40,17 @@ impl Key {
     }
 }
 
-/// All documents of one kind that have the same beginning in their names.
+/// All documents of one kind whose names share a prefix.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Prefix {
     /// Service and kind of the documents.
     pub kind: String,
-    /// The beginning of the names. It is empty for all documents of the kind.
+    /// The name prefix. It is empty for all documents of the kind.
     pub name: String,
 }
 
 impl Prefix {
-    /// Makes the prefix of the documents of a kind with names that begin with `name`.
+    /// Builds the prefix for the documents of a kind with names that start with `name`.
     pub fn new(kind: impl Into<String>, name: impl Into<String>) -> Self {
         Self {
             kind: kind.into(),
@@ -59,7 +59,7 @@ impl Prefix {
     }
 }
 
-/// A condition of a transaction.
+/// A precondition of a transaction.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Check {
     /// The document still has the revision that was read.
@@ -68,9 +68,10 @@ pub enum Check {
     Absent(Key),
     /// No document has this prefix.
     Empty(Prefix),
-    /// Fewer documents than the number have this prefix.
+    /// Fewer documents than the given number have this prefix.
     Fewer(Prefix, u32),
-    /// No function of the account names this ARN, subnet or security group in its configuration.
+    /// No function of the account references this ARN, subnet or security group in its
+    /// configuration.
     Unused(String),
 }
 
@@ -83,22 +84,22 @@ pub struct Write {
     pub content: Option<Content>,
 }
 
-/// Checks and writes that are carried out together, or not at all.
+/// Checks and writes that are applied atomically.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Transaction {
     /// The owner of all documents in the transaction.
     pub account: AccountId,
     /// Conditions, checked in this order.
     pub checks: Vec<Check>,
-    /// Changes, made in this order.
+    /// Changes, applied in this order.
     pub writes: Vec<Write>,
 }
 
-/// The error for a check that did not hold. Nothing was written.
+/// The error for a check that failed. Nothing was written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[error("check {check} of the transaction does not hold")]
 pub struct Conflict {
-    /// Index of the first check that did not hold.
+    /// Index of the first check that failed.
     pub check: usize,
 }
 
@@ -127,7 +128,7 @@ pub enum DocumentQuery {
         prefix: Prefix,
         /// Only names after this one.
         after: Option<String>,
-        /// Most documents in the answer.
+        /// The maximum number of documents in the response.
         limit: usize,
     },
 }

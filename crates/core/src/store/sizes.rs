@@ -1,4 +1,4 @@
-//! The sizes of documents, summed by account and kind, for the shares of the store.
+//! The sizes of documents, summed by account and kind, for dividing up the store's capacity.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Transactions against a plain list of documents, and the rules of pages.
+//! Tests of transactions against a plain list of documents, and of pagination.
 
 use std::collections::BTreeMap;
 
@@ -186,7 +186,7 @@ fn check() -> impl Strategy<Value = Check> {
     ]
 }
 
-/// Whether a check holds, by a look at each document.
+/// Whether a check holds, found by inspecting each document.
 fn holds(model: &BTreeMap<String, u64>, check: &Check) -> bool {
     let with = |prefix: &Prefix| {
         model

@@ -1,4 +1,4 @@
-//! The bill: usage multiplied by prices, without the part that is free.
+//! The bill: usage multiplied by prices, minus the free tier.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,7 @@ pub const AWS_PRICES: &str = include_str!("prices.toml");
 pub struct Price {
     /// The price of a unit.
     pub price: f64,
-    /// The units that an account has free in a month.
+    /// The free units per account and month.
     #[serde(default)]
     pub free: f64,
 }
@@ -31,7 +31,7 @@ pub struct Prices {
     pub prices: BTreeMap<String, BTreeMap<String, Price>>,
 }
 
-/// Converts a number of the table. `None`: it is negative, too large or no number.
+/// Converts a number from the table. `None`: it is negative, too large or NaN.
 fn number(value: f64, decimals: u32) -> Option<u128> {
     decimal::read(&value.to_string(), decimals)
 }
@@ -48,7 +48,7 @@ impl Prices {
         self.named(item).price
     }
 
-    /// Returns the first mistake in the table, if there is one.
+    /// Returns the first error in the table, if there is one.
     pub fn mistake(&self) -> Option<String> {
         for (code, prices) in &self.prices {
             for (usage_type, Price { price, free }) in prices {
@@ -80,26 +80,26 @@ pub struct Charge {
     pub cost: u128,
 }
 
-/// The usages that share their free part: account, month and item.
+/// The key of usage that shares a free tier: account, month and item.
 type Free = (AccountId, u64, Item);
 
 fn free_of(used: &Used, item: Item) -> Free {
     (used.account.clone(), month_of(used.at_s), item.shared())
 }
 
-/// The sum of such usages in a span, in counted parts.
+/// The sum of such usages in a span, in metering units.
 #[derive(Clone, Copy, Debug, Default)]
 struct Total {
     all: u64,
-    /// The part that costs something.
+    /// The billable part.
     paid: u64,
-    /// The sum of the usages that were divided.
+    /// The sum of the usage that has been apportioned.
     divided: u64,
 }
 
 impl Total {
-    /// Returns the part of the next usage that costs something. Rounding does not change the sum of
-    /// these parts.
+    /// Returns the billable part of the next usage. Rounding does not change the sum of these
+    /// parts.
     fn divide(&mut self, amount: u64) -> u64 {
         let Self { all, paid, divided } = *self;
         let share = |sum: u64| {
@@ -111,8 +111,9 @@ impl Total {
     }
 }
 
-/// Returns the bill of some usage. The usage must begin with a month, and no span may be in two
-/// months. The first usage of a month is free. Within a span, all resources have the same share.
+/// Returns the bill of some usage. The usage must start at the beginning of a month, and no span
+/// may cross a month boundary. The first usage of a month is free. Within a span, all resources
+/// have the same share.
 pub fn bill(all: Vec<Used>, prices: &Prices) -> Vec<Charge> {
     let known = all.into_iter().filter_map(|used| {
         let item = Item::of_id(&used.item)?;
@@ -186,10 +187,10 @@ mod tests {
             (1, one, x86, 8),
             (1, one, arm, 4),
             (2, one, x86, 1),
-            // The next month begins with the 31st day, and another account has its own.
+            // The next month starts on the 31st day, and another account has its own free tier.
             (31, one, x86, 11),
             (2, other, x86, 10),
-            // Nothing of these is free, and the second has no price.
+            // None of these is free, and the second has no price.
             (0, one, DURATION[0], 1_024_000),
             (0, one, TOPIC_MESSAGES, 5),
         ];

@@ -1,4 +1,4 @@
-//! Decimal numbers as whole numbers of their last decimal, so that sums lose nothing.
+//! Fixed-point decimals stored as integers, so that sums are exact.
 
 /// The decimals of a quantity. A megabyte-millisecond has 0.0000009765625 GB-seconds.
 pub const QUANTITY: u32 = 13;
@@ -9,7 +9,7 @@ pub const COST: u32 = QUANTITY + PRICE;
 /// The decimals of costs that are shown, as AWS does.
 pub const SHOWN: u32 = 10;
 
-/// Reads a number that is not negative. Further decimals are cut off.
+/// Parses a non-negative number. Further decimals are truncated.
 pub fn read(text: &str, decimals: u32) -> Option<u128> {
     let (whole, part) = text.split_once('.').unwrap_or((text, ""));
     let width = usize::try_from(decimals).ok()?;
@@ -27,7 +27,7 @@ pub fn rounded(number: u128, decimals: u32, shown: u32) -> String {
     format!("{}.{:0width$}", number / unit, number % unit)
 }
 
-/// Does the same as [`rounded`], without the last zeros.
+/// Does the same as [`rounded`], without trailing zeros.
 pub fn text(number: u128, decimals: u32, shown: u32) -> String {
     let text = rounded(number, decimals, shown);
     text.trim_end_matches('0').trim_end_matches('.').to_owned()

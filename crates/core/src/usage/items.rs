@@ -2,20 +2,20 @@
 
 use super::decimal;
 
-/// An item with a price.
+/// A billable item.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Item {
     /// The service's code in AWS's price list, such as `AWSLambda`.
     pub code: &'static str,
     /// The usage type of AWS's bills for `us-east-1`. Other regions have a prefix there.
     pub usage_type: &'static str,
-    /// The unit that has the price.
+    /// The pricing unit.
     pub unit: &'static str,
-    /// The quantity of a counted part, with [`decimal::QUANTITY`] decimals.
+    /// The quantity of one metering unit, with [`decimal::QUANTITY`] decimals.
     part: u128,
 }
 
-/// The end of the usage types of functions on ARM.
+/// The suffix of usage types for functions on ARM.
 const ARM: &str = "-ARM";
 /// The quantity of a whole unit.
 const UNIT: u128 = 10_u128.pow(decimal::QUANTITY);
@@ -67,9 +67,9 @@ pub const STORAGE: [Item; 2] = [
 ];
 /// Operations of durable executions. The name of the usage type is Hearth's own.
 pub const DURABLE_OPERATIONS: Item = item("AWSLambda", "Lambda-Durable-Operations", "Operations");
-/// Requests at REST APIs.
+/// Requests to REST APIs.
 pub const REST_REQUESTS: Item = item("AmazonApiGateway", "ApiGatewayRequest", "Requests");
-/// Requests at HTTP APIs.
+/// Requests to HTTP APIs.
 pub const HTTP_REQUESTS: Item = item("AmazonApiGateway", "ApiGatewayHttpRequest", "Requests");
 /// Messages of WebSocket APIs, in both directions.
 pub const SOCKET_MESSAGES: Item = item("AmazonApiGateway", "ApiGatewayMessage", "Messages");
@@ -118,8 +118,8 @@ impl Item {
     }
 
     /// Returns the item whose free usage this item shares. The free tier is "usable for functions
-    /// powered by both x86, and Graviton2 processors, in aggregate". That of SQS is for queues of
-    /// both types.
+    /// powered by both x86, and Graviton2 processors, in aggregate". SQS's free tier covers queues
+    /// of both types.
     pub(super) fn shared(self) -> Self {
         if self == FIFO_MESSAGES {
             return QUEUE_MESSAGES;
@@ -140,18 +140,18 @@ impl Item {
         }
     }
 
-    /// Converts an amount of counted parts to a quantity with [`decimal::QUANTITY`] decimals.
+    /// Converts an amount of metering units to a quantity with [`decimal::QUANTITY`] decimals.
     pub fn quantity(&self, amount: u64) -> u128 {
         u128::from(amount).saturating_mul(self.part)
     }
 
-    /// Converts a quantity to counted parts.
+    /// Converts a quantity to metering units.
     pub(super) fn amount(&self, quantity: u128) -> u64 {
         u64::try_from(quantity / self.part).unwrap_or(u64::MAX)
     }
 }
 
-/// Returns the number of messages that a message of some bytes counts as.
+/// Returns the number of messages that a message of the given size counts as.
 pub fn chunks(bytes: usize) -> u32 {
     u32::try_from(bytes.div_ceil(CHUNK_BYTES).max(1)).unwrap_or(u32::MAX)
 }

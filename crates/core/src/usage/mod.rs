@@ -1,7 +1,7 @@
-//! The usage that accounts pay for. Workers and gateways count it, workers keep it, and a bill is
-//! made of it with the prices of the operator.
+//! The usage that accounts pay for. Workers and gateways count it, workers store it, and a bill is
+//! computed from it with the operator's prices.
 //!
-//! Amounts are whole numbers, such as megabyte-milliseconds, so that no sum loses a part.
+//! Amounts are integers, such as megabyte-milliseconds, so that sums are exact.
 
 mod bill;
 pub mod decimal;
@@ -21,13 +21,13 @@ pub use items::Item;
 pub const HOUR_S: u64 = 3_600;
 /// The length of a day, seconds.
 pub const DAY_S: u64 = 24 * HOUR_S;
-/// The time for which workers keep the usage of single hours. Cost Explorer has 14 days of it.
+/// How long workers retain hourly usage. Cost Explorer has 14 days of it.
 pub const KEEP_HOURS_S: u64 = 15 * DAY_S;
 
 /// The usage of an item by a resource in a span of time.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Used {
-    /// The begin of the span, seconds since 1970.
+    /// The start of the span, seconds since 1970.
     pub at_s: u64,
     /// The account that pays.
     pub account: AccountId,
@@ -35,7 +35,7 @@ pub struct Used {
     pub item: String,
     /// The resource without region and account: `lambda:function:f`.
     pub resource: String,
-    /// The amount in the counted parts of the item.
+    /// The amount, in the item's metering units.
     pub amount: u64,
 }
 
@@ -62,7 +62,7 @@ pub fn merge(all: impl IntoIterator<Item = Used>) -> Vec<Used> {
     sums.map(|(used, amount)| Used { amount, ..used }).collect()
 }
 
-/// A question for usage.
+/// A usage query.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Query {
     /// The account. `None`: all accounts.
@@ -72,7 +72,7 @@ pub struct Query {
 }
 
 impl Query {
-    /// Returns the usage that the question is about, by span.
+    /// Returns the usage that matches the query, by span.
     pub fn select(&self, all: impl IntoIterator<Item = Used>) -> Vec<Used> {
         let is_own = |used: &Used| self.account.as_ref().is_none_or(|own| *own == used.account);
         let selected = all.into_iter().filter(is_own).filter_map(|used| {
@@ -84,7 +84,7 @@ impl Query {
     }
 }
 
-/// Returns the begin of the month with a time, in seconds since 1970.
+/// Returns the start of the month that contains a time, in seconds since 1970.
 pub fn month_of(at_s: u64) -> u64 {
     let at = i64::try_from(at_s).ok();
     let at = at.and_then(|at| OffsetDateTime::from_unix_timestamp(at).ok());

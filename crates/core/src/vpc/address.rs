@@ -1,4 +1,4 @@
-//! IPv4 ranges and routes, in the form in which people write them.
+//! IPv4 ranges and routes, in their usual text form.
 
 use core::net::Ipv4Addr;
 use std::fmt;
@@ -7,7 +7,7 @@ use std::str::FromStr;
 use ipnet::Ipv4Net;
 use serde::{Deserialize, Serialize};
 
-/// The error for a text that is no range and no route.
+/// The error for a text that is neither a range nor a route.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{text:?} is not of the form {example}")]
 pub struct AddressError {
@@ -20,7 +20,7 @@ fn not_like(example: &'static str, text: &str) -> AddressError {
     AddressError { text, example }
 }
 
-/// A network, such as `10.1.0.0/24`. The bits of the host are zero.
+/// A network, such as `10.1.0.0/24`. The host bits are zero.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Cidr(Ipv4Net);
@@ -29,7 +29,7 @@ impl Cidr {
     /// All addresses.
     pub const ALL: Self = Self::new(Ipv4Addr::UNSPECIFIED, 0);
 
-    /// Makes a network of its first address and a prefix length of at most 32.
+    /// Builds a network from its first address and a prefix length of at most 32.
     pub const fn new(first: Ipv4Addr, prefix: u8) -> Self {
         Self(Ipv4Net::new_assert(first, prefix))
     }
@@ -55,8 +55,8 @@ impl Cidr {
         self.0.prefix_len()
     }
 
-    /// Whether a host of the network can have an address. The first and the last address are no
-    /// host's.
+    /// Whether a host of the network can have an address. The first and the last address are not
+    /// host addresses.
     pub fn has_host(self, address: Ipv4Addr) -> bool {
         self.first() < address && address < self.last()
     }
@@ -99,7 +99,7 @@ impl From<Cidr> for String {
     }
 }
 
-/// Addresses that follow each other, such as `10.1.0.128-10.1.0.254`.
+/// A range of consecutive addresses, such as `10.1.0.128-10.1.0.254`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AddressRange {
     /// The first address.
@@ -149,7 +149,7 @@ impl fmt::Display for AddressRange {
 pub struct Route {
     /// The destination.
     pub to: Cidr,
-    /// The router that leads there.
+    /// The next-hop router.
     pub via: Ipv4Addr,
 }
 

@@ -1,4 +1,4 @@
-//! The making and the removal of networks: those of the operator, and the default VPC.
+//! Creates and removes networks: operator-defined ones, and the default VPC.
 
 use core::net::Ipv4Addr;
 use std::collections::BTreeMap;
@@ -14,9 +14,9 @@ pub const DEFAULT_VPC: &str = "vpc-00000000000000000";
 
 /// The longest name of a network device on Linux.
 const DEVICE_MAX: usize = 15;
-/// The most name servers that a resolver asks.
+/// The maximum number of name servers that a resolver queries.
 const DNS_MAX: usize = 3;
-/// The most routes of a subnet. This is AWS's default quota for a route table.
+/// The maximum number of routes per subnet. This is AWS's default quota for a route table.
 const ROUTES_MAX: usize = 50;
 
 /// Returns an id in EC2's form: a prefix and 17 hexadecimal digits.
@@ -24,12 +24,12 @@ pub fn id(prefix: &str, random: u64) -> String {
     format!("{prefix}-{random:017x}")
 }
 
-/// A subnet as the operator names it.
+/// A subnet as the operator defines it.
 #[derive(Clone, Debug)]
 pub struct Definition {
     /// The name of the subnet.
     pub name: String,
-    /// The name of the VPC. A new name makes a new VPC.
+    /// The name of the VPC. A new name creates a new VPC.
     pub vpc_name: String,
     /// The id of the subnet, if the subnet is new.
     pub subnet_id: String,
@@ -41,11 +41,11 @@ pub struct Definition {
     pub addresses: AddressRange,
     /// The last letter of the availability zone.
     pub zone: char,
-    /// The way from workers into the network.
+    /// How workers connect to the network.
     pub link: Link,
 }
 
-/// The reason why a network was not made or removed. The text says what to do.
+/// The reason why a network was not created or removed. The text says what to do.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct DefinitionError(String);
@@ -55,7 +55,7 @@ fn require(holds: bool, text: impl FnOnce() -> String) -> Result<(), DefinitionE
 }
 
 impl Definition {
-    /// Checks the rules that need no other network.
+    /// Checks the rules that do not involve other networks.
     fn check(&self) -> Result<(), DefinitionError> {
         let (range, addresses) = (self.range, self.addresses);
         let is_inside = range.has_host(addresses.first) && range.has_host(addresses.last);
@@ -135,7 +135,7 @@ impl<T: Stored> Known<'_, T> {
         Check::Revision(Key::new(T::KIND, self.id), self.document.revision)
     }
 
-    /// Returns a write that changes the revision alone.
+    /// Returns a write that only bumps the revision.
     fn touch(&self) -> Write {
         put(self.id, &self.value, self.document.content.tags.clone())
     }
@@ -143,7 +143,7 @@ impl<T: Stored> Known<'_, T> {
 
 impl Networks {
     /// The kinds of the documents, in the order in which they must be read. Each change of the
-    /// other kinds writes its VPC again.
+    /// other kinds also rewrites its VPC.
     pub const KINDS: [&str; 3] = [Vpc::KIND, Subnet::KIND, SecurityGroup::KIND];
 
     /// Returns the documents of one kind.
@@ -168,11 +168,11 @@ impl Networks {
         }
     }
 
-    /// Returns the transaction that makes a subnet, and its VPC if that is new. The transaction is
-    /// empty if the same subnet exists. `random` gives the ids of the default security group.
+    /// Returns the transaction that creates a subnet, and its VPC if that is new. The transaction
+    /// is empty if the same subnet exists. `random` seeds the ids of the default security group.
     ///
     /// # Errors
-    /// The definition contradicts itself, or another network.
+    /// The definition is inconsistent, or conflicts with another network.
     pub fn add(&self, asked: &Definition, random: u64) -> Result<Transaction, DefinitionError> {
         asked.check()?;
         let vpc = self.all::<Vpc>().find(|vpc| vpc.name == asked.vpc_name);
@@ -210,12 +210,12 @@ impl Networks {
         Ok(self.transaction(checks, writes))
     }
 
-    /// Returns the transaction that removes a subnet with a name or an id. A VPC ends with its last
-    /// subnet, and its security groups with it. The first check fails if a function names the
-    /// subnet.
+    /// Returns the transaction that removes a subnet with a name or an id. A VPC is deleted with
+    /// its last subnet, along with its security groups. The first check fails if a function
+    /// references the subnet.
     ///
     /// # Errors
-    /// The operator has made no such subnet.
+    /// The operator has created no such subnet.
     pub fn remove(&self, name: &str) -> Result<Transaction, DefinitionError> {
         let mut subnets = self.all::<Subnet>().filter(|one| one.value.link.is_some());
         let subnet = subnets.find(|one| one.name == name || one.id == name);
@@ -242,7 +242,7 @@ impl Networks {
     }
 }
 
-/// Checks that a new subnet fits beside another subnet.
+/// Checks that a new subnet does not conflict with another subnet.
 fn check_beside(
     asked: &Definition,
     new: &Subnet,
@@ -267,7 +267,8 @@ fn named(name: &str) -> BTreeMap<String, String> {
     BTreeMap::from([(NAME_TAG.to_owned(), name.to_owned())])
 }
 
-/// Returns the write of the group that each VPC has. Its functions reach each other and all hosts.
+/// Returns the write that creates a VPC's default security group. Its functions reach each other
+/// and all hosts.
 fn default_group(vpc: &str, random: u64) -> Write {
     let group_id = id("sg", random);
     let rules = vec![
@@ -283,7 +284,7 @@ fn default_group(vpc: &str, random: u64) -> Write {
     put(&group_id, &group, BTreeMap::new())
 }
 
-/// Returns the transaction that makes the default VPC of an account, with AWS's ranges.
+/// Returns the transaction that creates the default VPC of an account, with AWS's ranges.
 pub fn default_vpc(account: &AccountId) -> Transaction {
     let range = Cidr::new(Ipv4Addr::new(172, 31, 0, 0), 16);
     let mut writes = vec![

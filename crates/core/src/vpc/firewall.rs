@@ -1,4 +1,4 @@
-//! Security groups, and the firewall that several of them make together.
+//! Security groups, and the firewall that several of them form together.
 
 use std::collections::BTreeMap;
 
@@ -25,16 +25,16 @@ impl Stored for SecurityGroup {
 }
 
 impl SecurityGroup {
-    /// The name of the group that each VPC has.
+    /// The name of every VPC's default group.
     pub const DEFAULT: &str = "default";
 }
 
-/// A rule of a security group. It allows new connections. Their answers always pass.
+/// A rule of a security group. It allows new connections. Return traffic is always allowed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Rule {
     /// The id.
     pub id: String,
-    /// Whether the rule is about connections that functions begin.
+    /// Whether the rule applies to connections that functions initiate.
     pub is_egress: bool,
     /// The protocol and the ports.
     pub traffic: Traffic,
@@ -49,7 +49,7 @@ pub struct Rule {
 }
 
 impl Rule {
-    /// Makes a rule that allows all protocols.
+    /// Creates a rule that allows all protocols.
     pub fn for_all(id: String, is_egress: bool, peer: Peer) -> Self {
         Self {
             id,
@@ -85,34 +85,34 @@ pub enum Traffic {
 /// The other end of the connections that a rule allows.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Peer {
-    /// Addresses.
+    /// An IP address range.
     Range(Cidr),
     /// The functions that have the security group with this id.
     Group(String),
-    /// Addresses of IPv6. Such a rule has no effect, because functions have no IPv6.
+    /// IPv6 addresses. Such a rule has no effect, because functions have no IPv6.
     Ipv6(String),
 }
 
 /// The connections that the sandboxes of a network interface may have.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Firewall {
-    /// The connections that other hosts and functions may begin.
+    /// The connections that other hosts and functions may initiate.
     pub ingress: Vec<Permit>,
-    /// The connections that the sandboxes may begin.
+    /// The connections that the sandboxes may initiate.
     pub egress: Vec<Permit>,
 }
 
-/// All rules about the same traffic, with addresses in the place of security groups.
+/// All rules for the same traffic, with security groups resolved to addresses.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Permit {
     /// The protocol and the ports.
     pub traffic: Traffic,
-    /// The other ends. The list is not empty, and its networks do not overlap.
+    /// The peers. The list is not empty, and its networks do not overlap.
     pub peers: Vec<Cidr>,
 }
 
 impl Firewall {
-    /// Returns the firewall of some rules. `interfaces` are those of the account.
+    /// Builds the firewall from some rules. `interfaces` are those of the account.
     pub(super) fn of(rules: &[Rule], interfaces: &[Interface]) -> Self {
         let permits = |is_egress| {
             let mut peers: BTreeMap<Traffic, Vec<Cidr>> = BTreeMap::new();

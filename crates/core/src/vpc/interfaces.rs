@@ -1,5 +1,5 @@
-//! The network interfaces of workers: the choice of their addresses, and the facts that a worker
-//! needs about each.
+//! The network interfaces of workers: address allocation, and the details that a worker needs about
+//! each.
 //!
 //! A worker chooses the id of an interface, and never uses an id twice. So every request may arrive
 //! late or twice.
@@ -17,14 +17,14 @@ use crate::store::{Check, Documents, Key, Prefix, Stored, TRANSACTION_MAX, Trans
 /// AWS's.
 pub const NO_ADDRESS: &str = "Lambda was not able to set up VPC access for the Lambda function because one or more configured subnets has no available IP addresses. Add a subnet, or lower the concurrency.";
 
-/// The addresses for sandboxes in a worker's first interface for some security groups.
+/// The number of sandbox addresses in a worker's first interface for a set of security groups.
 const FIRST_SIZE: usize = 4;
-/// The most addresses for sandboxes in one interface.
+/// The maximum number of sandbox addresses per interface.
 const SIZE_MAX: usize = 64;
-/// An interface takes at most this part of the free addresses, so that others get some too.
+/// An interface takes at most this fraction of the free addresses, so that others get some too.
 const SHARE_DIVISOR: usize = 4;
 
-/// A request of a worker. An empty request only asks for the present state.
+/// A request from a worker. An empty request only asks for the current state.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct InterfacesRequest {
     /// One more interface that the worker needs.
@@ -40,17 +40,17 @@ pub struct Wanted {
     pub account: AccountId,
     /// The new id.
     pub id: String,
-    /// The subnets of the function. The first one that fits is taken.
+    /// The subnets of the function. The first one that fits is used.
     pub subnets: Vec<String>,
     /// The security groups of the function, in ascending order.
     pub groups: Vec<String>,
-    /// The addresses that the worker has for these groups already. It gets as many again.
+    /// The number of addresses that the worker already has for these groups. It gets as many again.
     pub in_use: usize,
     /// The names of the network devices that the worker has.
     pub devices: Vec<String>,
 }
 
-/// The answer to a worker. It shows all changes that ended before the request.
+/// The reply to a worker. It reflects all changes that completed before the request.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct InterfacesReply {
     /// All interfaces of the worker.
@@ -59,7 +59,7 @@ pub struct InterfacesReply {
     pub refusal: Option<String>,
 }
 
-/// An interface with the facts that its worker needs.
+/// An interface with the details that its worker needs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Assigned {
     /// The owner.
@@ -81,7 +81,7 @@ fn read<T: Stored>(documents: &Documents, account: &AccountId, name: &str) -> Op
     document.content.body.read().ok()
 }
 
-/// Returns the interfaces whose names begin with `prefix`.
+/// Returns the interfaces whose names start with `prefix`.
 fn interfaces(documents: &Documents, account: &AccountId, prefix: &str) -> Vec<Interface> {
     let prefix = Prefix::new(Interface::KIND, prefix);
     let found = documents.scan(account, &prefix, None);
@@ -122,14 +122,14 @@ pub fn close(worker: NodeId, account: &AccountId, id: &str) -> Transaction {
     }
 }
 
-/// Returns the transaction that makes an interface, or `None` if the interface exists.
+/// Returns the transaction that creates an interface, or `None` if the interface exists.
 ///
-/// The transaction writes the subnet again. So it fails if another worker took addresses since the
-/// documents were read. It also deletes interfaces of workers that are no members, such as those in a
-/// restored backup.
+/// The transaction rewrites the subnet, so it fails if another worker took addresses since the
+/// documents were read. It also deletes interfaces of workers that are not cluster members, such as
+/// those in a restored backup.
 ///
 /// # Errors
-/// The text for callers of the function, if no subnet fits.
+/// The message for callers of the function, if no subnet fits.
 pub fn open(
     documents: &Documents,
     (worker, wanted): (NodeId, &Wanted),

@@ -1,7 +1,8 @@
-//! Private networks: VPCs, subnets, security groups and network interfaces (docs/internals/adr/0039).
+//! Private networks: VPCs, subnets, security groups and network interfaces
+//! (docs/internals/adr/0039).
 //!
-//! This file has the documents. `define` makes those of an operator's network, `interfaces` gives
-//! addresses to workers, and `firewall` has the rules of security groups.
+//! This file has the documents. `define` creates those of an operator's network, `interfaces`
+//! assigns addresses to workers, and `firewall` has the rules of security groups.
 
 mod address;
 mod define;
@@ -54,8 +55,8 @@ pub struct Subnet {
     pub addresses: AddressRange,
     /// The last letter of the availability zone.
     pub zone: char,
-    /// The way from workers into the network. The default VPC has none: its functions use the
-    /// network of their worker.
+    /// How workers connect to the network. The default VPC has none: its functions use the network
+    /// of their worker.
     pub link: Option<Link>,
 }
 
@@ -64,7 +65,7 @@ impl Stored for Subnet {
 }
 
 impl Subnet {
-    /// Whether two subnets give the same addresses on the same device.
+    /// Whether two subnets assign the same addresses on the same device.
     fn shares_addresses(&self, other: &Self) -> bool {
         let links = self.link.as_ref().zip(other.link.as_ref());
         links.is_some_and(|(one, other)| one.device == other.device)
@@ -72,7 +73,7 @@ impl Subnet {
     }
 }
 
-/// The way from workers into a network of the operator.
+/// How workers connect to an operator's network.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Link {
     /// The name of an interface, VLAN or bridge of the workers.
@@ -112,7 +113,7 @@ impl Interface {
     }
 }
 
-/// The member `VpcConfig` of a function, as [`FunctionConfig::kept`] has it.
+/// The field `VpcConfig` of a function, as [`FunctionConfig::kept`] stores it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct VpcConfig {
@@ -123,10 +124,10 @@ pub struct VpcConfig {
 }
 
 impl VpcConfig {
-    /// The name of the member.
+    /// The name of the field.
     pub const MEMBER: &str = "VpcConfig";
 
-    /// Reads the member. Returns `None` for a function outside of a VPC.
+    /// Parses the field. Returns `None` for a function outside of a VPC.
     pub fn of(kept: &BTreeMap<String, String>) -> Option<Self> {
         let mut config: Self = crate::json::from_str(kept.get(Self::MEMBER)?).ok()?;
         config.security_group_ids.sort();
@@ -136,7 +137,7 @@ impl VpcConfig {
 }
 
 impl FunctionConfig {
-    /// Whether the function names the subnet or the security group with this id.
+    /// Whether the function references the subnet or the security group with this id.
     pub fn names_in_vpc(&self, id: &str) -> bool {
         VpcConfig::of(&self.kept).is_some_and(|vpc| {
             let mut named = vpc.subnet_ids.iter().chain(&vpc.security_group_ids);

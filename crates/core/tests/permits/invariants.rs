@@ -1,4 +1,4 @@
-//! The invariants after every step, each as one function named by its sentence.
+//! The invariants after every step, each checked by a function whose name states it.
 
 use hearth_core::ids::PoolKey;
 
@@ -16,7 +16,7 @@ pub(crate) fn check(world: &World) -> Check {
 }
 
 /// I2: on each worker, the events in flight of a reserved pool are covered by the committed grant
-/// of the worker's present incarnation. Hence the sum over all workers never exceeds the sum of
+/// of the worker's current incarnation. Hence the sum over all workers never exceeds the sum of
 /// grants. I2 holds because of I3 and I4. The unreserved pool may exceed its grant once a silent
 /// worker's share has been reclaimed.
 fn in_flight_is_within_the_committed_grant(world: &World) -> Check {
@@ -94,7 +94,7 @@ pub(crate) fn nothing_is_stranded(world: &mut World) -> Check {
     Ok(())
 }
 
-/// I6, in the large: when all workers are well and there is demand, a pool that has permits admits
+/// I6, end to end: when all workers are healthy and there is demand, a pool that has permits admits
 /// invocations.
 pub(crate) fn every_pool_with_a_limit_serves(world: &World) -> Check {
     for (pool, limit) in world.table.pools() {

@@ -1,5 +1,5 @@
-//! The pieces of the simulated world: sabotage, chance, messages, workers and leaders with their
-//! own clocks. Their effects on each other are in `world`.
+//! The pieces of the simulated world: sabotage, randomness, messages, workers and leaders with
+//! their own clocks. Their effects on each other are in `world`.
 
 use hearth_core::ids::{Incarnation, MonotonicMs, NodeId, PoolKey};
 use hearth_core::permits::{
@@ -7,22 +7,22 @@ use hearth_core::permits::{
     Shrink, ShrinkAnswer, WorkerPermits,
 };
 
-/// A safeguard that is taken away, to check that the invariants notice.
+/// A safeguard that is disabled, to check that the invariants detect it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Sabotage {
     None,
-    /// The leader takes a silent worker's share after half of TTL_w.
+    /// The leader reclaims a silent worker's share after half of TTL_w.
     ReclaimEarly,
-    /// A deposed leader answers renewals without confirming that it leads.
+    /// A deposed leader acknowledges renewals without confirming that it leads.
     UnconfirmedLeader,
-    /// The network writes the worker's present session into late grants.
+    /// The network writes the worker's current session into late grants.
     ForgetSessions,
     /// The network makes old grants look new.
     ForgetSequences,
-    /// Workers answer a shrink with the requested number, without regard to their running
+    /// Workers reply to a shrink with the requested number, without regard to their running
     /// invocations.
     ShrinkUnderInFlight,
-    /// Workers go on when no renewals arrive.
+    /// Workers continue when no renewals arrive.
     NoFence,
     /// A pool that is carved out of another pool counts on its own.
     ForgetWhole,

@@ -44,7 +44,7 @@ pub(crate) struct World {
     faults: bool,
 }
 
-/// The facts of a run that its checks need.
+/// Observations from a run that its checks need.
 #[derive(Debug, Default)]
 pub(crate) struct Seen {
     /// The sums of grants before the step.
@@ -329,8 +329,8 @@ impl World {
     }
 
     fn run_leaders(&mut self) {
-        // The deposed leader goes on for a while. Its messages are delivered, but its proposals are
-        // never committed.
+        // The deposed leader keeps running for a while. Its messages are delivered, but its
+        // proposals are never committed.
         let from = self.leaders.len().saturating_sub(2);
         for i in from..self.leaders.len() {
             let leader = &mut self.leaders[i];

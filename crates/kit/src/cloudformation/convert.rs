@@ -1,5 +1,5 @@
-//! The conversion of a template's properties to the members of an operation. The model of the service
-//! decides about names and types.
+//! The conversion of a template's properties to the members of an operation. The service's model
+//! determines names and types.
 
 use hearth_aws_protocol::shape::{Kind, Shape};
 use serde_json::{Map, Value};
@@ -8,7 +8,7 @@ use time::format_description::well_known::Rfc3339;
 
 use super::{boolean, text};
 
-/// Returns a value in the form of a shape. Members that the shape does not have are left out.
+/// Converts a value to a shape. Members that the shape does not have are left out.
 pub(super) fn to_shape(value: Value, shape: &Shape) -> Value {
     match &shape.kind {
         Kind::Structure { members } => {
@@ -52,7 +52,7 @@ pub(super) fn to_shape(value: Value, shape: &Shape) -> Value {
             }
             other => other,
         },
-        // Policies and other documents are texts in the services.
+        // Policies and other documents are strings in the services.
         Kind::String { .. } | Kind::Blob { .. } => Value::String(text(&value)),
         Kind::Integer { .. } | Kind::Long { .. } | Kind::Double { .. } | Kind::Timestamp => {
             let parsed = value

@@ -32,7 +32,7 @@ fn is_unset(value: &Value) -> bool {
     }
 }
 
-/// Whether a text is the name or the id in an ARN or a URL.
+/// Whether a string is the name or the id in an ARN or a URL.
 fn is_name_in(name: &str, arn: &str) -> bool {
     let prefix = arn.strip_suffix(name).filter(|_| !name.is_empty());
     (arn.starts_with("arn:") || arn.contains("://"))
@@ -40,7 +40,7 @@ fn is_name_in(name: &str, arn: &str) -> bool {
 }
 
 fn is_same_scalar(expected: &Value, actual: &Value) -> bool {
-    // Two texts such as `007` and `7` differ.
+    // Two strings such as `007` and `7` differ.
     let has_number = expected.is_number() || actual.is_number();
     let (expected, actual) = (text(expected), text(actual));
     let number = |text: &str| {
@@ -95,7 +95,7 @@ fn convert(expected: &Value, actual: &Value, shape: &Value) -> Value {
     }
 }
 
-/// Returns a member of a response, whose names may have a small first letter.
+/// Returns a member of a response, whose names may have a lowercase first letter.
 fn find<'v>(members: &'v Map<String, Value>, name: &str) -> Option<(&'v String, &'v Value)> {
     let similar = || {
         members
@@ -251,7 +251,7 @@ impl ResourceType {
     /// Reads the resource of a job, which is the one that its properties name if it has none yet.
     ///
     /// # Errors
-    /// Those of the service. A missing resource is `None`.
+    /// The service's errors. A missing resource is `None`.
     pub async fn actual_state(&self, job: &Job<'_>) -> Result<Option<Value>, Failure> {
         match self.read_all(job).await {
             Err(failure) if failure.is_missing() => Ok(None),

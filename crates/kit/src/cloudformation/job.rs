@@ -1,4 +1,4 @@
-//! One change of a resource: the facts for it, and the calls to its service.
+//! One change of a resource: its inputs, and the calls to its service.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -11,7 +11,7 @@ use super::reading::member_of;
 use super::text;
 use super::{convert, get_s3, names};
 
-/// The facts about a stack that its resources need.
+/// The information about a stack that its resources need.
 #[derive(Clone, Debug, Default)]
 pub struct StackFacts {
     /// The ARN of the stack.
@@ -24,9 +24,9 @@ pub struct StackFacts {
     pub notification_arns: Vec<String>,
     /// The id of the running operation.
     pub operation_id: String,
-    /// Whether the stack returns to its previous template.
+    /// Whether the stack is rolling back to its previous template.
     pub is_rollback: bool,
-    /// The lock of steps that read, modify and write a document that several resources share.
+    /// The lock for steps that read, modify and write a document that several resources share.
     pub lock: Arc<futures::lock::Mutex<()>>,
 }
 
@@ -41,9 +41,9 @@ pub struct Job<'a> {
     pub logical_id: &'a str,
     /// The type as the template names it.
     pub kind: &'a str,
-    /// The text that names and ids are derived from.
+    /// The string that names and ids are derived from.
     pub token: &'a str,
-    /// The properties with references to secrets, as documents may have them.
+    /// The properties with their secret references unresolved, safe to store in documents.
     pub given: Map<String, Value>,
     /// The desired state: the properties with the secrets themselves, and the defaults of the
     /// removed ones.
@@ -52,19 +52,19 @@ pub struct Job<'a> {
     pub changed: BTreeSet<String>,
     /// The physical resource that is changed or deleted.
     pub before: Option<&'a Physical>,
-    /// Whether a gateway that died may have made the resource, with the name of the template.
+    /// Whether a gateway that died may have created the resource, under the name from the template.
     pub may_exist: bool,
-    /// The resource as far as it is made. It is deleted if a later call fails.
+    /// The partially created resource. It is deleted if a later call fails.
     pub begun: Mutex<Option<Physical>>,
 }
 
 impl Job<'_> {
-    /// Notes that the resource exists, before the calls that complete it.
+    /// Records that the resource exists, before the calls that complete it.
     pub fn note(&self, made: &Physical) {
         *self.begun.lock().unwrap_or_else(PoisonError::into_inner) = Some(made.clone());
     }
 
-    /// Returns the resource as far as it is made.
+    /// Takes the partially created resource.
     pub fn take_begun(&self) -> Option<Physical> {
         self.begun
             .lock()
@@ -97,7 +97,7 @@ impl Job<'_> {
             .map_or_else(|| self.name("", max), |before| before.id.clone())
     }
 
-    /// Returns the name of the resource: the given one, or one that is made of the stack's.
+    /// Returns the name of the resource: the given one, or one generated from the stack's name.
     pub fn name(&self, property: &str, max: usize) -> String {
         let made = || names::physical(&self.stack.name, self.logical_id, self.token, max);
         self.text(property).unwrap_or_else(made)
@@ -109,7 +109,8 @@ impl Job<'_> {
             .map_or_else(|| self.name(property, max), |before| before.id.clone())
     }
 
-    /// Returns the members that an earlier change kept for later calls, as the input of an operation.
+    /// Returns the members that an earlier change stored for later calls, as the input of an
+    /// operation.
     pub fn place(&self) -> Value {
         Value::Object(
             self.before
@@ -118,7 +119,8 @@ impl Job<'_> {
         )
     }
 
-    /// Whether a resource with this name is the stack's own one, which an earlier attempt made.
+    /// Whether a resource with this name belongs to the stack, because an earlier attempt created
+    /// it.
     pub fn is_own(&self, property: &str) -> bool {
         let begun = self.begun.lock().unwrap_or_else(PoisonError::into_inner);
         self.may_exist || begun.is_some() || self.text(property).is_none()
@@ -134,7 +136,7 @@ impl Job<'_> {
         self.before.map_or("", |before| before.id.as_str())
     }
 
-    /// Returns a member that an earlier change kept for later calls.
+    /// Returns a member that an earlier change stored for later calls.
     pub fn handle(&self, name: &str) -> Value {
         let handle = self.before.and_then(|before| before.handle.get(name));
         handle.cloned().unwrap_or_default()
@@ -190,8 +192,8 @@ impl Job<'_> {
         tags
     }
 
-    /// Returns the tags by which CloudFormation marks a resource. Most services refuse tags of clients
-    /// that begin with `aws:`.
+    /// Returns the tags by which CloudFormation marks a resource. Most services reject client tags
+    /// that start with `aws:`.
     pub fn own_tags(&self) -> [(String, String); 3] {
         let tags = [
             ("logical-id", self.logical_id),
@@ -201,7 +203,7 @@ impl Job<'_> {
         tags.map(|(name, value)| (format!("aws:cloudformation:{name}"), value.to_owned()))
     }
 
-    /// Returns the tags as a map, or null without tags: some services refuse an empty map.
+    /// Returns the tags as a map, or null without tags: some services reject an empty map.
     pub fn tag_map(&self) -> Value {
         let tags = self.tags();
         if tags.is_empty() {
@@ -223,10 +225,10 @@ impl Job<'_> {
     }
 
     /// Calls an operation. Names and types of the members are adapted to the operation's model:
-    /// templates write numbers as texts, and all names with a capital letter.
+    /// templates write numbers as strings, and all names with a capital letter.
     ///
     /// # Errors
-    /// Those of the operation.
+    /// The operation fails.
     pub async fn call(
         &self,
         service: &str,
@@ -236,11 +238,11 @@ impl Job<'_> {
         call(self.cx, service, operation, input).await
     }
 
-    /// Calls an operation that keeps the members which it does not get. Each removed property that is
-    /// a member of the operation is sent with its empty value.
+    /// Calls an operation that leaves omitted members unchanged. Each removed property that is a
+    /// member of the operation is sent with its empty value.
     ///
     /// # Errors
-    /// Those of the operation, or a removed property has neither a default nor an empty value.
+    /// The operation fails, or a removed property has neither a default nor an empty value.
     pub async fn update(
         &self,
         service: &str,
@@ -266,7 +268,7 @@ impl Job<'_> {
     /// Calls an operation, and returns the member of its response at a JSON pointer.
     ///
     /// # Errors
-    /// Those of the operation, and "not found" if the response lacks the member.
+    /// The operation fails, or returns "not found" because the response lacks the member.
     pub async fn fetch(
         &self,
         service: &str,
@@ -282,7 +284,7 @@ impl Job<'_> {
     /// Does the same as [`Self::fetch`] for a setting that a resource may lack, which is then null.
     ///
     /// # Errors
-    /// Those of the operation.
+    /// The operation fails.
     pub async fn fetch_optional(
         &self,
         service: &str,
@@ -321,10 +323,10 @@ impl Job<'_> {
         get_s3(self.cx, &path).await.map(Some)
     }
 
-    /// Calls an operation that deletes something. Nothing to delete is no failure.
+    /// Calls an operation that deletes something. A missing resource is not an error.
     ///
     /// # Errors
-    /// Those of the operation.
+    /// The operation fails.
     pub async fn remove(
         &self,
         service: &str,
@@ -338,10 +340,10 @@ impl Job<'_> {
     }
 }
 
-/// Calls an operation with an input in the form of a template ([`Job::call`]).
+/// Calls an operation with an input in template format ([`Job::call`]).
 ///
 /// # Errors
-/// Those of the operation.
+/// The operation fails.
 pub async fn call(
     cx: &Context,
     service: &str,
@@ -352,7 +354,7 @@ pub async fn call(
     cx.call(service, operation, input).await
 }
 
-/// Converts an input in the form of a template to that of an operation.
+/// Converts an input from template format to the operation's format.
 pub fn shaped(cx: &Context, service: &str, operation: &str, input: Value) -> Value {
     let known = cx.platform.operation(service, operation);
     match known.and_then(|operation| operation.input) {
@@ -361,7 +363,7 @@ pub fn shaped(cx: &Context, service: &str, operation: &str, input: Value) -> Val
     }
 }
 
-/// Returns a member of an answer as text. Its name may have a small first letter.
+/// Returns a response member as a string. Its name may start with a lowercase letter.
 pub fn member(answer: &Map<String, Value>, name: &str) -> String {
     let mut found = answer
         .iter()
@@ -372,7 +374,7 @@ pub fn member(answer: &Map<String, Value>, name: &str) -> String {
         .unwrap_or_default()
 }
 
-/// Makes the record of a physical resource.
+/// Builds the record of a physical resource.
 pub fn physical(id: impl Into<String>, attributes: Value, handle: Value) -> Physical {
     let members = |value: Value| match value {
         Value::Object(members) => members,
@@ -386,7 +388,7 @@ pub fn physical(id: impl Into<String>, attributes: Value, handle: Value) -> Phys
     }
 }
 
-/// Returns the error about a name that another resource has.
+/// Returns the error for a name that is already in use.
 pub fn name_conflict(kind: &str, name: &str) -> Failure {
     let text = format!("Resource of type '{kind}' with identifier '{name}' already exists.");
     Failure::new("AlreadyExists", text, 400)

@@ -4,9 +4,10 @@
 //! [`Service::providing`](crate::Service::providing). CloudFormation and the Cloud Control API find
 //! all types there.
 //!
-//! - **Desired state.** AWS's [`Schema`] validates the properties, gives removed ones their defaults,
-//!   and decides about replacement. `cargo xtask models` writes a service's `resource-schemas.json`.
-//!   Its `resource-rules.json` is written by hand, and has the facts that the schemas lack.
+//! - **Desired state.** AWS's [`Schema`] validates the properties, gives removed ones their
+//!   defaults, and determines when a resource is replaced. `cargo xtask models` writes a service's
+//!   `resource-schemas.json`. Its `resource-rules.json` is written by hand, and has the facts that
+//!   the schemas lack.
 //! - **Read.** A [`Reading`] or a [`Reader`] returns the properties as the service has them, and
 //!   [`compare`] finds the differences.
 //! - **Reconcile.** The functions of a [`Type`] get a [`Job`], and call the service's operations.
@@ -41,10 +42,10 @@ pub use self::schema::Schema;
 pub use self::tags::{TagFormat, TagOperations, TagTarget, reconcile_tags};
 use crate::Failure;
 
-/// The type of custom resources. All names that begin with `Custom::` stand for it.
+/// The type of custom resources. All names that start with `Custom::` map to it.
 pub const CUSTOM_RESOURCE: &str = "AWS::CloudFormation::CustomResource";
 
-/// A running call about a resource.
+/// The future of a call about a resource.
 pub type ResourceFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, Failure>> + Send + 'a>>;
 
 /// A function that returns an object with properties of the job's resource, beyond those of the
@@ -52,7 +53,8 @@ pub type ResourceFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, Failure>>
 /// "not found" error if the resource does not exist.
 pub type Reader = for<'a> fn(&'a Job<'a>) -> ResourceFuture<'a, Value>;
 
-/// A function that returns the place of a resource's tags. `None`: its type has no operations for them.
+/// A function that returns the target for a resource's tag operations, or `None` if its type has no
+/// operations for them.
 pub type FindTags = fn(&Job<'_>, &Physical) -> Option<TagTarget>;
 
 /// The functions that create, update and delete the resources of a type.
@@ -67,7 +69,7 @@ pub struct Type {
     /// Reconciles a resource with the desired state of the job. The changed properties may be in
     /// any state, because a rollback also follows an update that failed halfway.
     pub update: for<'a> fn(&'a Job<'a>) -> ResourceFuture<'a, Physical>,
-    /// Deletes the physical resource of the job. A missing one is no failure.
+    /// Deletes the physical resource of the job. A missing one is not an error.
     pub delete: for<'a> fn(&'a Job<'a>) -> ResourceFuture<'a, ()>,
 }
 
@@ -80,7 +82,7 @@ pub struct ResourceType {
     pub handlers: Type,
     /// AWS's schema.
     pub schema: Schema,
-    /// The facts that the schema lacks.
+    /// The rules that supplement the schema.
     pub rules: Rules,
     reading: Option<&'static Reading>,
     reader: Option<Reader>,
@@ -132,7 +134,7 @@ impl Provider {
     }
 
     /// Sets the operations that read and list resources by their identifiers. These types can be
-    /// imported, and the Cloud Control API has them.
+    /// imported, and the Cloud Control API supports them.
     #[must_use]
     pub const fn with_readings(mut self, readings: &'static [Reading]) -> Self {
         self.readings = readings;
@@ -194,7 +196,7 @@ impl ResourceTypes {
         Self(providers.into_iter().flat_map(named).collect())
     }
 
-    /// Returns a type. All names that begin with `Custom::` are custom resources.
+    /// Returns a type. All names that start with `Custom::` are custom resources.
     pub fn get(&self, name: &str) -> Option<&'static ResourceType> {
         let is_custom = name.starts_with("Custom::");
         let name = if is_custom { CUSTOM_RESOURCE } else { name };

@@ -6,8 +6,8 @@ use sha2::{Digest as _, Sha256};
 const LETTERS: &[u8; 36] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789";
 const RANDOM_LENGTH: usize = 12;
 
-/// Returns a name with at most `max` characters. The same token gives the same name, so that a step
-/// that is repeated does not make a second resource.
+/// Returns a name with at most `max` characters. The same token gives the same name, so that a
+/// retried step does not create a second resource.
 pub(super) fn physical(stack: &str, logical: &str, token: &str, max: usize) -> String {
     let digest = Sha256::digest(token.as_bytes());
     let random = digest.iter().take(RANDOM_LENGTH);
@@ -15,7 +15,7 @@ pub(super) fn physical(stack: &str, logical: &str, token: &str, max: usize) -> S
         .map(|byte| char::from(LETTERS[usize::from(*byte) % LETTERS.len()]))
         .collect();
     let room = max.saturating_sub(RANDOM_LENGTH + 2);
-    // Both names keep a part of their beginning.
+    // Both names are truncated to a prefix.
     let of_logical = logical
         .len()
         .min(room.saturating_sub(stack.len().min(room / 2)));

@@ -5,17 +5,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-/// The digest of a property whose state in the service is not known. It equals no real digest.
+/// The digest of a property whose state in the service is not known. It never matches a real
+/// digest.
 const UNKNOWN: &str = "?";
 /// The member of a handle with the id of the resource whose settings this one has overwritten.
 pub const PREDECESSOR: &str = "Predecessor";
-/// The most failed updates in a row that a record remembers.
+/// The maximum number of consecutive failed updates that a record remembers.
 const ATTEMPTS_MAX: usize = 4;
 
 /// The names of the entries of shared lists, by property.
 pub type Entries = BTreeMap<String, BTreeSet<String>>;
 
-/// A resource as its service has it.
+/// A physical resource, as it exists in its service.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Physical {
     /// The value of `Ref`.

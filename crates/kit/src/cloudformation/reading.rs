@@ -1,5 +1,5 @@
-//! The state of resources as their services have it. Imports and the Cloud Control API read resources
-//! that no stack made.
+//! The state of resources as their services have it. Imports and the Cloud Control API read
+//! resources that no stack created.
 
 use crate::{Context, Failure};
 use hearth_aws_protocol::shape::{Kind, Shape};
@@ -16,15 +16,15 @@ use super::{ResourceFuture, ResourceType};
 pub struct Reading {
     pub(super) kind: &'static str,
     service: &'static str,
-    /// The operation that reads one resource. Empty: the list is searched.
+    /// The operation that reads one resource. If empty, the list is searched.
     get: &'static str,
     list: &'static str,
-    /// The members of the answer that have the properties. A dot leads to a nested one.
+    /// The members of the response that have the properties. Nested members use dot notation.
     inside: &'static [&'static str],
     /// The parts of the identifier that have other names in inputs. Two names with a colon are the
     /// parts of an ARN before and after its last colon.
     input: &'static [(&'static str, &'static str)],
-    /// The properties that have other names in answers.
+    /// The properties that have other names in responses.
     output: &'static [(&'static str, &'static str)],
     /// The operation that lists tags, the member that names the resource, and the property with its
     /// value.
@@ -42,16 +42,16 @@ type ListAll = for<'a> fn(&'a Context) -> ResourceFuture<'a, Vec<Map<String, Val
 /// Pairs of a property and its name in an operation.
 type Names = &'static [(&'static str, &'static str)];
 
-/// The names of the tokens for further pages: in answers, and in inputs.
+/// The names of the pagination tokens: in responses, and in inputs.
 const TOKENS: [(&str, &str); 4] = [
     ("NextToken", "NextToken"),
     ("NextMarker", "Marker"),
     ("Marker", "Marker"),
     ("LastEvaluatedTableName", "ExclusiveStartTableName"),
 ];
-/// The ends of names of properties that are documents. Answers have them as texts.
+/// The name suffixes of properties that are documents. Responses have them as strings.
 const DOCUMENTS: [&str; 3] = ["Document", "Pattern", "Policy"];
-/// The most pages that are searched for one resource.
+/// The maximum number of pages that are searched for one resource.
 const PAGES_MAX: usize = 1_000;
 
 /// A resource as its service has it.
@@ -72,7 +72,7 @@ impl ResourceType {
     /// Reads a resource. `identifier` has the properties of its identifier.
     ///
     /// # Errors
-    /// Those of the service. A missing resource is `None`.
+    /// The service's errors. A missing resource is `None`.
     pub async fn read(
         &self,
         cx: &Context,
@@ -85,10 +85,10 @@ impl ResourceType {
     }
 
     /// Lists resources, and returns the token of the next page too. `model` has the properties that
-    /// lead to them, such as the id of an API.
+    /// locate them, such as the id of an API.
     ///
     /// # Errors
-    /// Those of the service.
+    /// The service's errors.
     pub async fn list(
         &self,
         cx: &Context,
@@ -249,8 +249,8 @@ pub(super) fn member_of(shape: &'static Shape, name: &str) -> Option<&'static Sh
 }
 
 impl Reading {
-    /// Creates the reading of a type whose members have the names of the properties. Without `get`,
-    /// the list is searched.
+    /// Creates the read operations of a type whose members have the names of the properties.
+    /// Without `get`, the list is searched.
     pub const fn new(
         kind: &'static str,
         service: &'static str,
@@ -271,7 +271,7 @@ impl Reading {
         }
     }
 
-    /// Sets the members of the response that have the properties. A dot leads to a nested one.
+    /// Sets the members of the response that have the properties. Nested members use dot notation.
     #[must_use]
     pub const fn inside(mut self, inside: &'static [&'static str]) -> Self {
         self.inside = inside;
@@ -327,14 +327,14 @@ impl Reading {
                 }
             }
         }
-        // Queues show the attributes alone that a request names.
+        // Queues return only the attributes that a request names.
         if self.inside.contains(&"Attributes") {
             input.insert("AttributeNames".to_owned(), json!(["All"]));
         }
         input
     }
 
-    /// Returns the properties that an answer has.
+    /// Returns the properties in a response.
     fn properties(
         &self,
         schema: &Schema,
@@ -378,7 +378,7 @@ impl Reading {
     }
 }
 
-/// Whether a value is more than an empty one.
+/// Whether a value is non-empty.
 pub fn is_filled(value: &Value) -> bool {
     match value {
         Value::Null => false,
@@ -389,7 +389,8 @@ pub fn is_filled(value: &Value) -> bool {
     }
 }
 
-/// Returns a member of an answer as templates write it: with capital names, and documents as objects.
+/// Returns a member of a response as templates write it: with capitalized names, and documents as
+/// objects.
 fn as_property(name: &str, value: &Value, shape: Option<&'static Shape>) -> Value {
     match value {
         Value::Object(members) => {
@@ -427,7 +428,7 @@ fn as_property(name: &str, value: &Value, shape: Option<&'static Shape>) -> Valu
     }
 }
 
-/// Returns a document as an object. Those of IAM are escaped as in addresses.
+/// Returns a document as an object. IAM's documents are URL-encoded.
 pub fn document(escaped: &str) -> Value {
     let plain = percent_encoding::percent_decode_str(escaped).decode_utf8_lossy();
     let parsed = hearth_core::json::from_str::<Value>(&plain).ok();
@@ -436,7 +437,7 @@ pub fn document(escaped: &str) -> Value {
         .unwrap_or_else(|| escaped.into())
 }
 
-/// Returns an attribute with its own type. Those of queues and topics are texts in answers.
+/// Returns an attribute with its own type. Those of queues and topics are strings in responses.
 fn typed(name: &str, value: Value) -> Value {
     let text = value.as_str().filter(|_| !name.ends_with("Name"));
     let parsed = text.and_then(|text| hearth_core::json::from_str::<Value>(text).ok());
@@ -468,14 +469,14 @@ pub(super) fn as_tags(tags: &Value, is_map: bool) -> Value {
         .collect()
 }
 
-/// Returns the record of a resource, as if a stack had made it.
+/// Returns the record of a resource, as if a stack had created it.
 fn physical(
     schema: &Schema,
     input: &Map<String, Value>,
     properties: &Map<String, Value>,
 ) -> Physical {
     let is_set_by_service = |name: &&String| Schema::lists(&schema.read_only, name);
-    // The other parts of the identifier lead to the resource, such as the id of its API.
+    // The other parts of the identifier locate the resource, such as the id of its API.
     let own = schema.identifier.iter().find(is_set_by_service);
     let own = own.or_else(|| schema.identifier.last());
     let id = own.and_then(|name| properties.get(name)).map(text);

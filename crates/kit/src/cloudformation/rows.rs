@@ -1,5 +1,5 @@
-//! Types that follow one rule: an operation makes the resource and answers with its id, and other
-//! operations take the properties again, with the ids.
+//! Resource types that follow a common pattern: one operation creates the resource and returns its
+//! id, and the other operations take the properties again, with the ids.
 
 use serde_json::{Map, Value};
 
@@ -16,27 +16,27 @@ pub struct Row {
     pub service: &'static str,
     /// The noun: `Route`.
     pub noun: &'static str,
-    /// The member of later calls that is the id: `RouteId`.
+    /// The request member that holds the id in later calls: `RouteId`.
     pub id: &'static str,
-    /// The member of the first answer that is the id. It may be nested: `Model.Id`.
+    /// The member of the create response that holds the id. It may be nested: `Model.Id`.
     pub answer: &'static str,
-    /// The properties that lead to the resource: `ApiId`.
+    /// The properties that locate the resource: `ApiId`.
     pub path: &'static [&'static str],
 }
 
 impl Row {
-    /// Makes the resource.
+    /// Creates the resource.
     ///
     /// # Errors
-    /// Those of the operation.
+    /// The operation fails.
     pub async fn create(&self, job: &Job<'_>) -> Result<Physical, Failure> {
         self.create_of(job, job.properties.clone()).await
     }
 
-    /// Makes the resource with other properties than the template's.
+    /// Creates the resource with other properties than the template's.
     ///
     /// # Errors
-    /// Those of the operation.
+    /// The operation fails.
     pub async fn create_of(
         &self,
         job: &Job<'_>,
@@ -49,10 +49,10 @@ impl Row {
         Ok(self.made(job, &answer))
     }
 
-    /// Changes the resource.
+    /// Updates the resource.
     ///
     /// # Errors
-    /// Those of the operation.
+    /// The operation fails.
     pub async fn update(&self, job: &Job<'_>) -> Result<Physical, Failure> {
         let operation = format!("Update{}", self.noun);
         let mut input = job.properties.clone();
@@ -64,7 +64,7 @@ impl Row {
     /// Deletes the resource.
     ///
     /// # Errors
-    /// Those of the operation.
+    /// The operation fails.
     pub async fn delete(&self, job: &Job<'_>) -> Result<(), Failure> {
         let operation = format!("Delete{}", self.noun);
         job.remove(self.service, &operation, job.place()).await

@@ -13,7 +13,7 @@ use super::schema::{Schema, conform, extraneous};
 use super::text;
 use super::{CUSTOM_RESOURCE, ResourceType};
 
-/// The digest of each property, by name. The keys of nested create-only properties begin with `/`.
+/// The digest of each property, by name. The keys of nested create-only properties start with `/`.
 pub type Digests = BTreeMap<String, String>;
 
 /// The facts about a type that its schema lacks.
@@ -36,8 +36,8 @@ pub struct Rules {
     unsupported: Vec<String>,
     /// The properties that have no effect in Hearth. The event about the resource names them.
     pub(super) ignored: Vec<String>,
-    /// The properties besides the write-only ones that the service does not report. A dot leads to a
-    /// nested one.
+    /// The properties besides the write-only ones that the service does not report. Nested
+    /// properties use dot notation.
     pub(super) unreported: Vec<String>,
     /// Whether the service would overwrite an existing resource of the same name, so that a stack
     /// must check that there is none.
@@ -51,7 +51,8 @@ fn digest(text: &str) -> String {
     hex::encode(&Sha256::digest(text.as_bytes())[..8])
 }
 
-/// Returns a digest for which numbers and booleans equal their texts, which parameters give.
+/// Returns a digest under which numbers and booleans equal their string forms, since parameters are
+/// strings.
 fn loose_digest(value: &Value) -> String {
     fn with_texts(value: &Value) -> Value {
         match value {
@@ -78,7 +79,7 @@ impl ResourceType {
         self.name == CUSTOM_RESOURCE
     }
 
-    /// Returns the mistakes in the rules: unknown properties, and conditional create-only ones
+    /// Returns the errors in the rules: unknown properties, and conditional create-only ones
     /// without a rule.
     pub fn rule_errors(&self) -> Vec<String> {
         let rules = &self.rules;

@@ -6,7 +6,7 @@ use serde_json::{Map, Value};
 
 use super::{boolean, text};
 
-/// The facts about one type.
+/// The schema of one resource type.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Schema {
@@ -17,13 +17,13 @@ pub struct Schema {
     pub properties: Map<String, Value>,
     /// The values of properties that a template leaves out.
     pub defaults: Map<String, Value>,
-    /// The properties that the service sets. A dot leads to a nested one.
+    /// The properties that the service sets. Nested properties use dot notation.
     pub read_only: Vec<String>,
-    /// The properties that no answer has, such as passwords.
+    /// The properties that are never returned, such as passwords.
     pub write_only: Vec<String>,
-    /// The properties that only a new resource can get.
+    /// The properties that can only be set at creation.
     pub create_only: Vec<String>,
-    /// The properties of which some changes need a new resource.
+    /// The properties for which some changes require replacement.
     pub conditional_create_only: Vec<String>,
     /// The properties that a template must have.
     pub required: Vec<String>,
@@ -32,7 +32,7 @@ pub struct Schema {
 }
 
 impl Schema {
-    /// Whether a list of properties has one.
+    /// Whether a list of properties contains a name.
     pub fn lists(list: &[String], name: &str) -> bool {
         list.iter().any(|one| one == name)
     }
@@ -52,7 +52,7 @@ impl Schema {
         (parts.len() == self.identifier.len()).then(|| named.collect())
     }
 
-    /// Returns the identifier that some properties make.
+    /// Builds the identifier from a resource's properties.
     pub fn identifier(&self, properties: &Map<String, Value>) -> String {
         let parts = self.identifier.iter();
         let parts = parts.map(|name| properties.get(name).map(text).unwrap_or_default());
@@ -61,7 +61,7 @@ impl Schema {
 }
 
 /// Checks a value against its shape, and converts booleans that are written as strings. A single
-/// value in the place of a list is a list of one.
+/// value in place of a list is a list of one.
 ///
 /// # Errors
 /// The first mismatch, in the words of AWS's validation. It never quotes a value.

@@ -34,7 +34,7 @@ pub struct TagOperations {
     pub resource_type: Option<&'static str>,
     /// The form of the tags that are added.
     pub format: TagFormat,
-    /// Whether the operation that creates a resource takes its tags.
+    /// Whether the operation that creates a resource accepts its tags.
     pub is_set_by_creation: bool,
 }
 
@@ -44,7 +44,7 @@ impl TagOperations {
         Self::listed_by(service, "ListTagsForResource", "ResourceArn")
     }
 
-    /// Returns the usual operations with another one that lists, and another member.
+    /// Returns the standard operations with a different list operation and member.
     pub const fn listed_by(
         service: &'static str,
         list: &'static str,
@@ -108,7 +108,7 @@ impl TagTarget {
 /// have. Tags that others have added stay.
 ///
 /// # Errors
-/// Those of the service.
+/// The service's errors.
 pub async fn reconcile_tags(job: &Job<'_>, physical: &Physical) -> Result<(), Failure> {
     let kind = job.cx.platform.resource_types().get(job.kind);
     let Some(target) = kind.and_then(|kind| (kind.tags)(job, physical)) else {

@@ -1,4 +1,4 @@
-//! The mirror against updates in order and late answers.
+//! Tests of the mirror with in-order updates and late responses.
 
 use std::collections::BTreeMap;
 
@@ -56,7 +56,7 @@ fn changed(name: &str, revision: u64, content: Option<Content>) -> ChangedDocume
     }
 }
 
-/// Makes a document that has its revision as text.
+/// Builds a document whose text is its revision.
 fn live(name: &str, revision: u64) -> ChangedDocument {
     let text = revision.to_string();
     changed(name, revision, Some(content(name, &text)))

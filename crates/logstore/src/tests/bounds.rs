@@ -25,7 +25,7 @@ fn a_flood_is_dropped_counted_and_said() {
     assert_eq!(stats.dropped, dropped as u64);
     assert!(stats.queued_bytes <= fixture.options.queue_bytes);
     fixture.append("g", "quiet", &[(1, &"y".repeat(5_000))]);
-    // Another function has its own room.
+    // Another function has its own share.
     let other = fixture.append("other", "s", &[(1, &"y".repeat(5_000))]);
     assert_eq!((other.accepted, other.dropped), (1, 0));
     fixture.writer.step();
@@ -256,7 +256,7 @@ fn a_slow_disk_makes_a_few_groups_durable_in_each_step() {
     assert!(writer.not_durable() <= 1);
 }
 
-/// The group's folder cannot be made, because a file has its name.
+/// The group's folder cannot be created, because a file has its name.
 #[test]
 fn events_that_cannot_be_written_are_counted_as_dropped() {
     let mut fixture = Fixture::new(small());

@@ -26,7 +26,7 @@ fn deleted_events_disappear_at_once_and_their_segments_soon() {
     assert_eq!(fixture.files().len(), 2);
     fixture.writer.step();
     assert_eq!(fixture.files().len(), 1);
-    // Later events are visible, also if their own time is earlier.
+    // Later events are visible, even if their own time is earlier.
     fixture.keep("g", "new", &[(2, "c")]);
     assert_eq!(fixture.messages("g"), ["c"]);
     assert_eq!(names(&fixture), ["g", "h"]);
@@ -101,7 +101,7 @@ fn new_events_do_not_restore_the_deleted_ones() {
     fixture.clock.advance_ms(100);
     delete(&fixture, "g", NOW_MS + 100);
     fixture.keep("g", "s", &[(2, "b")]);
-    // The store forgets the deletion when it is opened again.
+    // The store forgets the deletion when it is reopened.
     fixture.reopen(false);
     assert_eq!(fixture.messages("g"), ["b"]);
 }

@@ -1,4 +1,4 @@
-//! Tests of a store that is opened again: after an orderly end, a crash, a torn file and a foreign
+//! Tests of a store that is reopened: after a clean shutdown, a crash, a torn file and a foreign
 //! file.
 
 use std::fs::OpenOptions;
@@ -117,7 +117,7 @@ enum Step {
     Reopen {
         is_crash: bool,
     },
-    /// A crash that cuts the newest file at this fraction of its length.
+    /// A crash that truncates the newest file at this fraction of its length.
     Tear(f64),
 }
 
@@ -167,7 +167,7 @@ impl Model {
         }
     }
 
-    /// Cuts the newest file, and removes the lost events from the model.
+    /// Truncates the newest file, and removes the lost events from the model.
     fn tear(&mut self, fixture: &Fixture, part: f64) {
         let files = fixture.files();
         let Some(path) = files.iter().max_by_key(|path| path.file_name()) else {

@@ -88,7 +88,7 @@ impl Fixture {
         self.writer.step();
     }
 
-    /// Opens the store again. With `is_crash` the store is not closed before.
+    /// Reopens the store. With `is_crash` the store is not closed first.
     fn reopen(&mut self, is_crash: bool) {
         if !is_crash {
             self.store.close();

@@ -1,4 +1,4 @@
-//! New events, as readers that follow groups ask for them.
+//! Tests of polling for new events, as readers that follow groups do.
 
 use super::*;
 
@@ -30,7 +30,7 @@ fn each_event_is_new_once() {
     let (found, second) = news(&at, first, 0);
     assert_eq!(found, ["a 4"]);
     assert_eq!(news(&at, 0, NOW_MS + 1_000).0, ["a 4"]);
-    // The numbers go on after a crash.
+    // The numbers continue after a crash.
     at.reopen(true);
     at.keep("b", "s", &[(5, "5")]);
     assert_eq!(news(&at, second, 0).0, ["b 5"]);

@@ -24,8 +24,8 @@ pub const IDENTITY_ALGORITHM: &str = "ES256";
 
 /// The bytes of one coordinate on the curve.
 const COORDINATE_BYTES: usize = 32;
-/// The most numbers that are tried as a private key. One number in 2^32 is not a valid key, so this
-/// many in a row do not occur.
+/// The maximum number of candidates that are tried as a private key. One number in 2^32 is not a
+/// valid key, so this many in a row do not occur.
 const CANDIDATES: u32 = 8;
 
 /// A key that signs identity tokens.

@@ -1,5 +1,5 @@
-//! Temporary credentials: the content of a session token, and the way it is sealed. Gateways make
-//! the credentials of AssumeRole, and controllers make those of functions' roles. Gateways read
+//! Temporary credentials: the content of a session token, and how it is encrypted. Gateways issue
+//! the credentials of AssumeRole, and controllers issue those of functions' roles. Gateways read
 //! both.
 //!
 //! The keys of identity tokens are here, too. With such a token a controller proves a function's

@@ -1,6 +1,6 @@
 //! Temporary credentials: an access key id, a secret, and a token that any gateway of the cluster
-//! can read. None of them is stored, so a session cannot be ended before its time. The policies of
-//! its role are checked at each request.
+//! can read. None of them is stored, so a session cannot be revoked before it expires. The policies
+//! of its role are checked at each request.
 
 use std::fmt;
 
@@ -14,7 +14,7 @@ use crate::random::SharedRandom;
 
 /// The number of letters and digits of an id after its prefix.
 const KEY_ID_CHARS: usize = 16;
-/// The bytes of a secret. They make 40 characters, as AWS's secrets have.
+/// The bytes of a secret. They encode to 40 characters, as AWS's secrets have.
 const SECRET_BYTES: usize = 30;
 
 /// The content of a session token.
@@ -24,7 +24,7 @@ pub struct Session {
     pub account: String,
     /// The identity in the account that the session belongs to.
     pub whose: Whose,
-    /// The begin of the session, in milliseconds since 1970. 0 if the token does not have it.
+    /// The start of the session, in milliseconds since 1970. 0 if the token does not have it.
     #[serde(default)]
     pub issued_ms: u64,
     /// The end of the session, in milliseconds since 1970.
@@ -63,9 +63,9 @@ pub enum Whose {
         id: String,
         /// `RoleSessionName`.
         session: String,
-        /// The policy document that the session was made with.
+        /// The policy document that the session was created with.
         policy: Option<String>,
-        /// The ARNs of the policies that the session was made with.
+        /// The ARNs of the policies that the session was created with.
         arns: Vec<String>,
         /// The session's tags and its source identity, in the gateways' format. Null if there are
         /// none.
@@ -76,11 +76,12 @@ pub enum Whose {
     Federated {
         /// The federated user's name.
         name: String,
-        /// The name and the unique id of the user who made the session. `None`: the account itself.
+        /// The name and the unique id of the user who created the session. `None`: the account
+        /// itself.
         user: Option<(String, String)>,
-        /// The policy document that the session was made with.
+        /// The policy document that the session was created with.
         policy: Option<String>,
-        /// The ARNs of the policies that the session was made with.
+        /// The ARNs of the policies that the session was created with.
         arns: Vec<String>,
         /// The session's tags, in the gateways' format.
         attributes: Value,
@@ -128,8 +129,8 @@ fn purpose(access_key_id: &str) -> String {
 }
 
 impl Session {
-    /// Makes the credentials of a session with a begin and an end. Returns `None` if the token
-    /// cannot be sealed.
+    /// Issues the credentials of a session with a start and an end time. Returns `None` if the
+    /// token cannot be encrypted.
     pub fn issue(
         (account, whose): (String, Whose),
         (issued_ms, expires_ms): (u64, u64),

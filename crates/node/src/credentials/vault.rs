@@ -1,5 +1,5 @@
 //! Encryption with a key that some nodes share: AES-256-GCM, with the purpose authenticated. The
-//! sealed text may be stored on any disk.
+//! ciphertext may be stored on any disk.
 
 use std::fmt;
 
@@ -11,7 +11,7 @@ use sha2::Sha256;
 
 use crate::random::SharedRandom;
 
-/// The bytes of a key's id. Each sealed text begins with the id of its key.
+/// The bytes of a key's id. Each ciphertext starts with the id of its key.
 const KEY_ID_BYTES: usize = 8;
 
 struct Key {
@@ -19,7 +19,7 @@ struct Key {
     key: LessSafeKey,
 }
 
-/// A list of keys. The first key seals, and every key opens.
+/// A list of keys. The first key encrypts, and every key decrypts.
 pub struct Vault(Vec<Key>);
 
 impl fmt::Debug for Vault {
@@ -35,16 +35,16 @@ pub(super) fn derived(secret: &str, cluster_id: &str, what: &str) -> [u8; 32] {
     mac.finalize().into_bytes().into()
 }
 
-/// Returns the key that seals sessions if the configuration gives no other. It is derived from the
-/// gateways' secret. So a controller, which needs the session key, need not have the gateways'
+/// Returns the key that encrypts sessions if the configuration gives no other. It is derived from
+/// the gateways' secret. So a controller, which needs the session key, need not have the gateways'
 /// secret.
 pub fn session_key(secret: &str) -> String {
     hex::encode(derived(secret, "", "session key"))
 }
 
 impl Vault {
-    /// Makes a vault from at least one secret. All nodes that seal and open for each other have the
-    /// same secrets.
+    /// Creates a vault from at least one secret. All nodes that encrypt and decrypt for each other
+    /// have the same secrets.
     pub fn new<'s>(secrets: impl IntoIterator<Item = &'s str>, cluster_id: &str) -> Self {
         let key = |secret: &str| {
             let mut id = [0; KEY_ID_BYTES];
@@ -59,22 +59,22 @@ impl Vault {
         Self(secrets.into_iter().map(key).collect())
     }
 
-    /// Adds the keys of `other`, so that this vault also opens the texts that `other` sealed.
+    /// Adds the keys of `other`, so that this vault also decrypts what `other` encrypted.
     #[must_use]
     pub fn opening_also(mut self, other: Self) -> Self {
         self.0.extend(other.0);
         self
     }
 
-    /// Seals a text. Only `open` with the same `purpose` returns it. Returns `None` if the vault
-    /// has no key.
+    /// Encrypts a value. Only `open` with the same `purpose` returns it. Returns `None` if the
+    /// vault has no key.
     pub fn seal(&self, purpose: &str, plain: &[u8], random: &SharedRandom) -> Option<String> {
         let mut nonce = [0; NONCE_LEN];
         random.fill(&mut nonce);
         self.0.first()?.seal(purpose, plain, nonce)
     }
 
-    /// Opens a text that one of the keys sealed for this purpose.
+    /// Decrypts a value that one of the keys encrypted for this purpose.
     pub fn open(&self, purpose: &str, sealed: &str) -> Option<Vec<u8>> {
         let whole = URL_SAFE_NO_PAD.decode(sealed).ok()?;
         let (id, rest) = whole.split_at_checked(KEY_ID_BYTES)?;
@@ -107,8 +107,8 @@ mod tests {
     use super::*;
     use crate::random::SystemRandom;
 
-    /// The command is in docs/operate/backup.md: `printf 'hearth iam session key\n' | openssl dgst -sha256
-    /// -hmac hush -r`.
+    /// The command is in docs/operate/backup.md: `printf 'hearth iam session key\n' | openssl dgst
+    /// -sha256 -hmac hush -r`.
     #[test]
     fn the_session_key_is_the_one_that_operators_compute() {
         let wanted = "a5faa1515d2370156bc8ea94a785f8e6764debc7baed92bad32fe953b1c347c7";

@@ -20,12 +20,12 @@ use super::{FRAME_MAX_BYTES, window};
 use crate::config::{DocumentedOptions, HumanDuration, HumanSize};
 use crate::net::SharedNet;
 
-/// The time for which a channel does not try again after it could not connect. Its calls fail at
-/// once meanwhile. Otherwise each of a thousand callers that repeat their calls to a failed node
-/// would open connections of its own.
+/// The time for which a channel does not retry after it could not connect. Its calls fail at once
+/// meanwhile. Otherwise each of a thousand callers that retry their calls to a failed node would
+/// open connections of its own.
 const CONNECT_PAUSE: Duration = Duration::from_millis(50);
 
-/// The channel that generated clients are made on: `FooClient::new(channel)`. Clones share the
+/// The channel that generated clients are built on: `FooClient::new(channel)`. Clones share the
 /// connection.
 pub type ClusterChannel = InterceptedService<Channel, AddClusterId>;
 
@@ -37,8 +37,8 @@ pub struct ChannelOptions {
     pub connect_timeout: HumanDuration,
     /// Time between HTTP/2 pings, which are also sent while no call runs. Default 1s.
     pub keep_alive_interval: HumanDuration,
-    /// Longest wait for the answer to a ping. After it the connection is closed and its calls fail.
-    /// Default 2s.
+    /// Longest wait for the response to a ping. After it the connection is closed and its calls
+    /// fail. Default 2s.
     pub keep_alive_timeout: HumanDuration,
     /// Bytes that a peer may send on one call before it must wait. Default 4MiB.
     pub stream_window: HumanSize,
@@ -78,7 +78,7 @@ max_message_size = "8MiB"
 "#;
 }
 
-/// The reason why a channel could not be made.
+/// The reason why a channel could not be created.
 #[derive(Debug, thiserror::Error)]
 pub enum ChannelError {
     /// The text is not `host:port`.
@@ -92,7 +92,7 @@ pub enum ChannelError {
     },
 }
 
-/// The last failure of a channel to connect, and the pause before the next try.
+/// The last failure of a channel to connect, and the pause before the next attempt.
 #[derive(Debug, Default)]
 struct LastFailure(Mutex<Option<Failure>>);
 
@@ -104,7 +104,7 @@ struct Failure {
 }
 
 impl LastFailure {
-    /// Returns the last error again if it is too early for another try.
+    /// Returns the last error again if it is too early for another attempt.
     fn check(&self) -> io::Result<()> {
         let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(last) = &mut *last

@@ -1,4 +1,4 @@
-//! The separation of clusters and roles. A node sends its cluster's id in each call. It refuses
+//! The separation of clusters and roles. A node sends its cluster's id in each call. It rejects
 //! peers of other clusters, and peers with a certificate of a role that may not make the call.
 //!
 //! Authentication is in `crate::tls`. Where there is no TLS, the header only protects from
@@ -24,7 +24,7 @@ use crate::tls::access;
 /// The metadata key of the caller's cluster id.
 pub const CLUSTER_ID_HEADER: &str = "hearth-cluster-id";
 
-/// The metadata key of the caller's place in a trace, as W3C defines it.
+/// The metadata key of the caller's trace context, as W3C defines it.
 const TRACEPARENT_HEADER: &str = "traceparent";
 
 /// The cluster that this node belongs to. It is unknown until the node has founded or joined a
@@ -34,7 +34,7 @@ pub struct ClusterIdentity {
     id: Arc<OnceLock<MetadataValue<Ascii>>>,
 }
 
-/// The reason why a cluster id was refused.
+/// The reason why a cluster id was rejected.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ClusterIdError {
     /// The id is not visible ASCII.
@@ -45,14 +45,14 @@ pub enum ClusterIdError {
     Other {
         /// The cluster that this node belongs to.
         known: String,
-        /// The id that was refused.
+        /// The id that was rejected.
         given: String,
     },
 }
 
 impl ClusterIdentity {
     /// Returns an identity without a cluster. Until [`ClusterIdentity::set`] the node sends no id
-    /// and refuses no peer.
+    /// and rejects no peer.
     pub fn unknown() -> Self {
         Self::default()
     }
@@ -64,7 +64,7 @@ impl ClusterIdentity {
         Ok(identity)
     }
 
-    /// Sets the cluster for good. The same id may be set again; another id is refused.
+    /// Sets the cluster permanently. The same id may be set again; another id is rejected.
     pub fn set(&self, id: &str) -> Result<(), ClusterIdError> {
         let value = MetadataValue::try_from(id)
             .ok()
@@ -105,8 +105,8 @@ fn span(request: &http::Request<Body>) -> Span {
     span
 }
 
-/// An interceptor that adds the cluster id to each call of a client, and the place in a trace if
-/// there is one.
+/// An interceptor that adds the cluster id to each call of a client, and the trace context if there
+/// is one.
 #[derive(Debug, Clone)]
 pub struct AddClusterId {
     identity: ClusterIdentity,
@@ -139,7 +139,7 @@ pub struct CheckClusterIdLayer {
 }
 
 impl CheckClusterIdLayer {
-    /// Returns a layer that refuses the peers of all clusters but that of `identity`.
+    /// Returns a layer that rejects the peers of all clusters but that of `identity`.
     pub fn new(identity: ClusterIdentity) -> Self {
         Self { identity }
     }
@@ -156,7 +156,7 @@ impl<S> Layer<S> for CheckClusterIdLayer {
     }
 }
 
-/// A service that refuses peers before it reads their messages. A peer of another cluster gets
+/// A service that rejects peers before it reads their messages. A peer of another cluster gets
 /// FAILED_PRECONDITION, and a peer of a wrong role gets PERMISSION_DENIED.
 #[derive(Clone)]
 pub struct CheckClusterId<S> {

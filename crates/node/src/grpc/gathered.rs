@@ -1,13 +1,13 @@
-//! A stream whose messages leave in batches when the node is busy.
+//! A stream whose messages are sent in batches when the node is busy.
 
 use std::pin::{Pin, pin};
 use std::task::{Context, Poll};
 
 use futures::{Stream, StreamExt as _};
 
-/// A stream that lets all other ready tasks run before it hands over its first message after a
-/// pause. Their messages then leave in the same write. No timer is used, so a node without other
-/// work sends at once. `make bench-compare` has the gain.
+/// A stream that lets all other ready tasks run before it yields its first message after a pause.
+/// Their messages are then sent in the same write. No timer is used, so a node without other work
+/// sends at once. `make bench-compare` measures the gain.
 #[derive(Debug)]
 pub struct Gathered<S: Stream> {
     inner: S,

@@ -1,9 +1,9 @@
-//! gRPC between nodes: one way to open a channel, one way to serve, and the needs of every call
+//! gRPC between nodes: one way to open a channel, one way to serve, and what every call needs
 //! (cluster check, deadline, bounded retry).
 //!
 //! Services and messages are in `hearth-proto`. The map from errors to codes is in
-//! `proto/src/status.rs`. This module itself returns a code only for a passed deadline, a peer of
-//! another cluster and a caller without permission.
+//! `proto/src/status.rs`. This module itself returns a code only for an exceeded deadline, a peer
+//! of another cluster and a caller without permission.
 
 mod channel;
 mod claim;
@@ -31,8 +31,8 @@ pub use server::{ClusterRouter, ClusterServer, ServeError, ServerOptions, serve,
 /// one. The default is 16 KiB.
 pub(crate) const FRAME_MAX_BYTES: u32 = 128 << 10;
 
-/// Ends a call that takes longer than `limit`. The caller does not learn how much of the work was
-/// done by then.
+/// Cancels a call that takes longer than `limit`. The caller does not learn how much of the work
+/// was done by then.
 pub async fn with_deadline<T>(
     call: impl Future<Output = Result<T, Status>>,
     limit: Duration,
@@ -47,7 +47,7 @@ pub async fn with_deadline<T>(
 }
 
 /// Adds the innermost cause to the message of a status. tonic only says `transport error` for every
-/// problem with a connection. The innermost cause names the problem, such as a refused certificate
+/// problem with a connection. The innermost cause names the problem, such as a rejected certificate
 /// or a refused connection.
 pub fn explained(status: Status) -> Status {
     let mut cause = std::error::Error::source(&status);

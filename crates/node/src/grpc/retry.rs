@@ -1,6 +1,6 @@
 //! Bounded retry: a pure schedule, and a loop that follows it.
 //!
-//! The owner of a call decides whether it may be repeated.
+//! The owner of a call decides whether it may be retried.
 
 use std::future::Future;
 use std::time::Duration;
@@ -15,7 +15,7 @@ pub struct Backoff {
     pub first: Duration,
     /// Longest pause after any failure.
     pub limit: Duration,
-    /// Number of calls, with the first one.
+    /// Number of calls, including the first.
     pub attempts: u32,
 }
 
@@ -35,7 +35,7 @@ impl Backoff {
     }
 }
 
-/// Repeats `call` while it fails with an error that `may_retry` accepts and the schedule has
+/// Retries `call` while it fails with an error that `may_retry` accepts and the schedule has
 /// attempts left.
 pub async fn retry<T, E, F>(
     backoff: &Backoff,

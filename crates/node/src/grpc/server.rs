@@ -17,7 +17,7 @@ use super::{CheckClusterIdLayer, ClusterIdentity, FRAME_MAX_BYTES, window};
 use crate::config::{DocumentedOptions, HumanDuration, HumanSize};
 use crate::net::{NetListener, NetStream};
 
-/// A tonic server that refuses peers of other clusters. `add_service` makes it a [`ClusterRouter`].
+/// A tonic server that rejects peers of other clusters. `add_service` makes it a [`ClusterRouter`].
 pub type ClusterServer = Server<Stack<CheckClusterIdLayer, Identity>>;
 
 /// A [`ClusterServer`] with services.
@@ -33,12 +33,13 @@ const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 pub struct ServerOptions {
     /// Time between HTTP/2 pings to each caller. Default 1s.
     pub keep_alive_interval: HumanDuration,
-    /// Longest wait for a caller's answer to a ping. After it the caller is cut off. Default 2s.
+    /// Longest wait for a caller's response to a ping. After it the caller is disconnected. Default
+    /// 2s.
     pub keep_alive_timeout: HumanDuration,
-    /// Most connections at a time. More connections wait in the kernel's queue. A controller has
-    /// one connection of each node. Default 8192 connections.
+    /// Maximum concurrent connections. More connections wait in the kernel's queue. A controller
+    /// has one connection from each node. Default 8192 connections.
     pub max_connections: u32,
-    /// Most calls that run at a time on one connection. More calls wait in the caller. Default 1024
+    /// Maximum concurrent calls on one connection. More calls wait in the caller. Default 1024
     /// calls.
     pub max_streams_per_connection: u32,
     /// Bytes that a caller may send on one call before it must wait. Default 4MiB.
@@ -83,7 +84,7 @@ max_message_size = "8MiB"
 "#;
 }
 
-/// The reason why the server ended early.
+/// The reason why the server stopped early.
 #[derive(Debug, thiserror::Error)]
 #[error("the gRPC server failed")]
 pub struct ServeError(#[source] tonic::transport::Error);

@@ -165,7 +165,7 @@ async fn callers_of_a_node_that_is_down_share_its_connections() {
     assert!(calls > 3, "each call had its own");
 }
 
-/// A network of peers that accept every byte and never answer, as a host that lost its power does.
+/// A network of peers that accept every byte and never respond, as a host that lost its power does.
 #[derive(Debug, Default)]
 struct SilentNet {
     peers: Mutex<Vec<DuplexStream>>,

@@ -7,8 +7,8 @@ use opentelemetry_sdk::propagation::TraceContextPropagator;
 use tracing::Span;
 use tracing_opentelemetry::OpenTelemetrySpanExt;
 
-/// Returns the span's place in its trace as a W3C `traceparent`. Returns `None` if traces are off
-/// or the span is disabled.
+/// Returns the span's trace context as a W3C `traceparent`. Returns `None` if traces are off or the
+/// span is disabled.
 pub fn traceparent(span: &Span) -> Option<String> {
     if span.is_disabled() {
         return None;

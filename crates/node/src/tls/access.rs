@@ -1,7 +1,7 @@
 //! The permissions between nodes: one table for all gRPC services. A call that is not in the table
-//! is refused.
+//! is denied.
 //!
-//! The check that a caller may speak as the node that its message names is here, too. The services
+//! The check that a caller may act as the node that its message names is here, too. The services
 //! know which messages name a node.
 //!
 //! The identity in the caller's certificate is checked in `verify.rs`.
@@ -201,7 +201,7 @@ mod tests {
         );
     }
 
-    /// A new service is refused everywhere until it has a row.
+    /// A new service is denied everywhere until it has a row.
     #[test]
     fn every_service_between_nodes_has_a_row_and_every_row_a_service() {
         let dir =

@@ -1,7 +1,7 @@
-//! The certificate authority (CA) of a cluster: it is made or read from files, and signs
+//! The certificate authority (CA) of a cluster: it is generated or read from files, and signs
 //! certificates for nodes.
 //!
-//! The right to ask for a certificate is checked in the controllers' service and in `hearth ca`.
+//! The right to request a certificate is checked in the controllers' service and in `hearth ca`.
 //! Signed certificates are checked in `verify.rs`.
 
 use std::fmt;
@@ -20,10 +20,10 @@ use super::credentials::{Bundle, Credentials, CredentialsError, KeyPem};
 use super::name::NodeName;
 use super::refusal::fingerprint;
 
-/// The time between the begin of a certificate's validity and its signing. The clocks of machines
+/// The time between the start of a certificate's validity and its signing. The clocks of machines
 /// differ.
 const SKEW: Duration = Duration::from_secs(300);
-/// The life of a CA that is made here: ten years. An operator has to replace it.
+/// The lifetime of a CA that is generated here: ten years. An operator has to replace it.
 const CA_LIFE: Duration = Duration::from_secs(3_653 * 86_400);
 
 /// The reason why nothing was signed. The text never contains a key.
@@ -32,7 +32,7 @@ pub enum AuthorityError {
     /// The CA's files cannot be read.
     #[error("the CA cannot be read")]
     Read(#[source] CredentialsError),
-    /// The key fits none of the certificates.
+    /// The key matches none of the certificates.
     #[error("the CA's private key belongs to none of the CA certificates beside it")]
     Foreign,
     /// The text is not a private key that can sign.
@@ -75,7 +75,7 @@ fn life(params: &mut CertificateParams, now_ms: u64, life: Duration) {
 }
 
 impl Authority {
-    /// Makes a new CA for a cluster.
+    /// Generates a new CA for a cluster.
     pub fn generate(cluster: &str, now_ms: u64) -> Result<Self, AuthorityError> {
         let key = KeyPair::generate().map_err(sign_error)?;
         let mut params = CertificateParams::default();
@@ -137,9 +137,9 @@ impl Authority {
         KeyPem::new(self.issuer.key().serialize_pem())
     }
 
-    /// Signs a node's request (DER). The CA decides on the name and the life, not the request. The
-    /// result is the chain as PEM: the node's certificate, then the CA's. So a node that knows only
-    /// the hash of the CA can check it.
+    /// Signs a node's request (DER). The CA decides on the name and the lifetime, not the request.
+    /// The result is the chain as PEM: the node's certificate, then the CA's. So a node that knows
+    /// only the hash of the CA can check it.
     pub fn sign(
         &self,
         request: &[u8],
@@ -159,7 +159,7 @@ impl Authority {
         Ok(format!("{}{own}", signed.pem()))
     }
 
-    /// Makes a key and its certificate, without a request.
+    /// Generates a key and its certificate, without a request.
     pub fn issue(
         &self,
         bundle: &Bundle,
@@ -199,7 +199,7 @@ pub struct Request {
 }
 
 impl Request {
-    /// Makes a key (ECDSA P-256) and a request for `name`.
+    /// Generates a key (ECDSA P-256) and a request for `name`.
     pub fn new(name: &NodeName) -> Result<Self, AuthorityError> {
         let key = KeyPair::generate().map_err(sign_error)?;
         let mut params = node_params(name)?;

@@ -15,19 +15,20 @@ use tokio::time::Sleep;
 
 use crate::net::{Caller, Io, NetStream};
 
-/// The most handshakes at a time. All nodes of one machine together begin fewer at once.
+/// The maximum number of concurrent handshakes. All nodes of one machine together start fewer at
+/// once.
 const HANDSHAKES_MAX: usize = 512;
 /// The handshakes that an address may keep when the table is full. An address with more of them
 /// loses one to a new caller. Many nodes that return together have fewer handshakes each.
 const SHARE: usize = 64;
-/// The most connections of joining nodes at a time. A server's other connections are for nodes that
-/// have joined.
+/// The maximum number of concurrent connections from joining nodes. A server's other connections
+/// are for nodes that have joined.
 pub(super) const GUESTS_MAX: usize = 256;
-/// The longest life of a joining node's connection: three times as long as a node waits for its
+/// The maximum lifetime of a joining node's connection: three times as long as a node waits for its
 /// certificate.
 pub(super) const GUEST_LIMIT: Duration = Duration::from_secs(30);
-/// The most bytes that a joining node may send on its connection. Joining takes one or two
-/// thousand.
+/// The maximum number of bytes that a joining node may send on its connection. Joining takes one or
+/// two thousand.
 const GUEST_BYTES: u64 = 16 * 1024;
 
 /// The handshakes in progress with their callers' addresses, the oldest first.
@@ -35,7 +36,7 @@ const GUEST_BYTES: u64 = 16 * 1024;
 pub(super) struct Handshakes(Vec<(IpAddr, AbortHandle)>);
 
 impl Handshakes {
-    /// Whether another handshake may begin. If not, the caller waits in the kernel's queue.
+    /// Whether another handshake may start. If not, the caller waits in the kernel's queue.
     pub(super) fn has_place(&mut self) -> bool {
         if self.0.len() >= HANDSHAKES_MAX {
             self.0.retain(|(_, task)| !task.is_finished());
@@ -43,7 +44,7 @@ impl Handshakes {
         self.0.len() < HANDSHAKES_MAX || gives_way(&self.0).is_some()
     }
 
-    /// Adds a new handshake. If there are too many, another handshake is ended for it.
+    /// Adds a new handshake. If there are too many, another handshake is aborted to make room.
     pub(super) fn begin(&mut self, caller: IpAddr, task: AbortHandle) {
         if self.0.len() >= HANDSHAKES_MAX
             && let Some(place) = gives_way(&self.0)
@@ -54,8 +55,8 @@ impl Handshakes {
     }
 }
 
-/// Returns the place of the handshake to end: the oldest one of the address that has most. Returns
-/// `None` if that address has no more than its share. A node finishes its handshake within
+/// Returns the index of the handshake to abort: the oldest one of the address that has the most.
+/// Returns `None` if that address has no more than its share. A node finishes its handshake within
 /// milliseconds, so an old handshake belongs to a client that sends nothing.
 fn gives_way<T>(handshakes: &[(IpAddr, T)]) -> Option<usize> {
     let mut counts = BTreeMap::<IpAddr, usize>::new();
@@ -69,8 +70,8 @@ fn gives_way<T>(handshakes: &[(IpAddr, T)]) -> Option<usize> {
         .filter(|_| count > SHARE)
 }
 
-/// Returns the connection of a caller without a certificate. The connection ends after `limit` and
-/// holds `place` until it is dropped.
+/// Returns the connection of a caller without a certificate. The connection closes after `limit`
+/// and holds `place` until it is dropped.
 pub(super) fn guest(
     stream: impl Io,
     addr: SocketAddr,
@@ -83,11 +84,11 @@ pub(super) fn guest(
         end: Box::pin(tokio::time::sleep(limit)),
     };
     let held = NetStream::new(tokio::io::join(reader, writer), addr).holding(place);
-    // The connection is wrapped twice, because the server gives it a place of its own, too.
+    // The connection is wrapped twice, because the server gives it a slot of its own, too.
     NetStream::new(held, addr).of_caller(Caller::Joining)
 }
 
-/// A reader that ends when its time is over, as if the other side had closed the connection.
+/// A reader that returns EOF at its deadline, as if the other side had closed the connection.
 struct Until<R> {
     reader: R,
     end: Pin<Box<Sleep>>,

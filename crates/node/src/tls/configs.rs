@@ -23,7 +23,7 @@ const ALPN_GRPC: &[u8] = b"h2";
 /// The protocol that a node without a certificate asks for. Only controllers accept it.
 pub(super) const ALPN_JOIN: &[u8] = b"hearth-join";
 
-/// A node's configurations. They are made anew when its credentials change.
+/// A node's configurations. They are rebuilt when its credentials change.
 pub(super) struct Configs {
     /// The configuration for callers with a certificate: all callers except joining nodes.
     pub(super) server: Arc<ServerConfig>,

@@ -17,9 +17,10 @@ use super::options::TlsFiles;
 use super::refusal::fingerprint;
 use crate::data_dir::write_atomic;
 
-/// The most CAs that are trusted at a time: two while one is replaced, and some more for mistakes.
+/// The maximum number of CAs that are trusted at a time: two while one is rotated, and some more
+/// for mistakes.
 const BUNDLE_MAX: usize = 16;
-/// The most certificates in the chain of a node.
+/// The maximum number of certificates in the chain of a node.
 const CHAIN_MAX: usize = 8;
 
 /// The reason why files cannot be used as credentials. The text never contains a key.
@@ -43,7 +44,7 @@ pub enum CredentialsError {
         path: PathBuf,
         /// The number of certificates in the file.
         found: usize,
-        /// The most certificates that the file may hold.
+        /// The maximum number of certificates that the file may hold.
         max: usize,
     },
     /// The file is not PEM.
@@ -51,7 +52,7 @@ pub enum CredentialsError {
     Pem {
         /// The path of the file.
         path: PathBuf,
-        /// The mistake in the file.
+        /// What is wrong with the file.
         problem: String,
     },
     /// The certificate is not X.509.
@@ -158,7 +159,7 @@ pub struct Credentials {
     pub key: KeyPem,
     /// The node's name in its certificate.
     pub name: NodeName,
-    /// The time in which the node's certificate is valid.
+    /// The period in which the node's certificate is valid.
     pub validity: Validity,
     /// The fingerprint of the bundle's CA that the chain ends in. Empty if there is none.
     pub issuer: String,

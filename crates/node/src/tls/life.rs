@@ -1,21 +1,21 @@
 //! The time at which a certificate is renewed. The rules are pure: times are arguments, in Unix
 //! milliseconds.
 
-/// The time in which a certificate is valid.
+/// The period in which a certificate is valid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Validity {
-    /// The begin of the validity.
+    /// The start of the validity period.
     pub not_before_ms: u64,
-    /// The end of the validity.
+    /// The end of the validity period.
     pub not_after_ms: u64,
 }
 
-/// The share of its life after which a certificate is renewed, as a fraction. In the rest of the
-/// time an operator can notice that renewals fail.
+/// The share of its lifetime after which a certificate is renewed, as a fraction. In the rest of
+/// the time an operator can notice that renewals fail.
 const RENEW_AFTER: (u64, u64) = (2, 3);
 
 impl Validity {
-    /// Returns the time from which the certificate should be renewed: two thirds of its life.
+    /// Returns the time from which the certificate should be renewed: two thirds of its lifetime.
     pub fn renew_from_ms(&self) -> u64 {
         let life = self.not_after_ms.saturating_sub(self.not_before_ms);
         let (share, of) = RENEW_AFTER;

@@ -1,5 +1,5 @@
 //! TLS on a loopback device, for programs that insist on HTTPS. The key never leaves the process
-//! that made it.
+//! that generated it.
 
 use std::io;
 use std::sync::Arc;
@@ -14,12 +14,13 @@ use tokio_rustls::server::TlsStream;
 
 use super::configs::provider;
 
-/// The longest time for a handshake.
+/// The handshake timeout.
 const HANDSHAKE_LIMIT: Duration = Duration::from_secs(10);
 
 /// The server side of TLS at `127.0.0.1` and `localhost`.
 ///
-/// The certificate signs itself and is no CA. So a program that trusts it trusts no other server.
+/// The certificate is self-signed and is not a CA. So a program that trusts it trusts no other
+/// server.
 #[derive(Clone)]
 pub struct LoopbackTls {
     acceptor: TlsAcceptor,
@@ -33,10 +34,10 @@ impl std::fmt::Debug for LoopbackTls {
 }
 
 impl LoopbackTls {
-    /// Makes a key and its certificate. `subject` is the common name in the certificate.
+    /// Generates a key and its certificate. `subject` is the common name in the certificate.
     ///
     /// # Errors
-    /// The library has no randomness or refuses the certificate.
+    /// The library has no randomness or rejects the certificate.
     pub fn generate(subject: &str) -> io::Result<Self> {
         let key = KeyPair::generate().map_err(io::Error::other)?;
         let names = ["127.0.0.1", "localhost"].map(str::to_owned);
@@ -57,16 +58,16 @@ impl LoopbackTls {
         })
     }
 
-    /// Returns the certificate as PEM, for programs that shall trust it.
+    /// Returns the certificate as PEM, for programs that should trust it.
     #[must_use]
     pub fn certificate(&self) -> &str {
         &self.certificate
     }
 
-    /// Does the handshake of a connection.
+    /// Performs the handshake of a connection.
     ///
     /// # Errors
-    /// The client does not trust the certificate, speaks no TLS, or is too slow.
+    /// The client does not trust the certificate, does not speak TLS, or is too slow.
     pub async fn accept<S>(&self, stream: S) -> io::Result<TlsStream<S>>
     where
         S: AsyncRead + AsyncWrite + Unpin,

@@ -7,7 +7,7 @@
 //! | `options` | the `[tls]` section |
 //! | `credentials` | certificates and keys in files |
 //! | `authority` | a CA that signs |
-//! | `verify`, `refusal` | the check of a certificate, and the reasons to refuse it |
+//! | `verify`, `refusal` | the check of a certificate, and the reasons to reject it |
 //! | `access` | the calls that each role may make |
 //! | `configs`, `net` | the settings of rustls; TLS on top of any [`crate::net::Net`] |
 //! | `callers` | the limits for callers before they have proved their identity |
@@ -15,8 +15,8 @@
 //! | `life` | the time at which a certificate is renewed |
 //! | `loopback` | TLS for programs on a loopback device, which is not for nodes |
 //!
-//! A certificate is checked when a connection is made. An open connection goes on when the
-//! certificate expires or is replaced.
+//! A certificate is checked when a connection is established. An open connection stays open when
+//! the certificate expires or is replaced.
 //!
 //! Joining and renewing are calls to a controller and are in the crate `hearth`.
 
@@ -81,7 +81,7 @@ pub enum TlsError {
         found: Box<NodeName>,
     },
     /// The new bundle lacks the CA of this node's certificate. An operator must not remove a CA
-    /// before every node has a certificate of another CA.
+    /// before every node has a certificate from another CA.
     #[error(
         "the CAs to trust do not have the one that signed this node's certificate: put it back into the file until every node is renewed"
     )]
@@ -149,8 +149,8 @@ impl Tls {
         Self::default()
     }
 
-    /// Sets up TLS by the options, for the node `id` of a role. This function blocks, so call it
-    /// only at the start.
+    /// Sets up TLS from the options, for the node `id` of a role. This function blocks, so call it
+    /// only at startup.
     pub fn open(
         options: &TlsOptions,
         data_dir: Option<&Path>,
@@ -197,7 +197,7 @@ impl Tls {
         self.inner.is_some()
     }
 
-    /// Returns a network with TLS on top of `plain`. Callers must show a certificate of the
+    /// Returns a network with TLS on top of `plain`. Callers must present a certificate of the
     /// cluster, and a called node must have the role `callee`. If TLS is off, the network is
     /// `plain`, which then reports peers that speak TLS.
     pub fn net(&self, plain: &SharedNet, callee: NodeRole) -> SharedNet {
@@ -232,7 +232,7 @@ impl Tls {
         }
     }
 
-    /// Looks for replaced files until `stop` is cancelled.
+    /// Watches for replaced files until `stop` is cancelled.
     pub async fn watch(self, stop: CancellationToken) {
         let Some(inner) = self.inner.filter(|inner| inner.files.is_some()) else {
             return;
@@ -248,7 +248,7 @@ impl Tls {
         }
     }
 
-    /// Registers metrics of the certificate's remaining life and of the CAs in use.
+    /// Registers metrics of the certificate's remaining lifetime and of the CAs in use.
     pub fn register(&self, metrics: &Metrics) {
         if let Some(inner) = &self.inner {
             metrics.register_collector(Box::new(metrics::TlsCollector::new(Arc::clone(inner))));
@@ -264,8 +264,8 @@ impl Inner {
         if files.stamp() == self.now.load().stamp {
             return;
         }
-        // The three files cannot be replaced in one step. Between two steps they may not fit
-        // together, and the next check will read them again.
+        // The three files cannot be replaced in one step. Between two steps they may not match, and
+        // the next check will read them again.
         let loaded = Loaded::from_files(files, &self.name, &self.clock);
         match loaded.and_then(|loaded| self.check_trust(loaded)) {
             Ok(loaded) => {
@@ -284,8 +284,8 @@ impl Inner {
         }
     }
 
-    /// Refuses a bundle without the CA of this node's own certificate. With such a bundle a node
-    /// refuses all nodes that are not renewed yet, and also itself. Then no node could renew its
+    /// Rejects a bundle without the CA of this node's own certificate. With such a bundle a node
+    /// rejects all nodes that are not renewed yet, and also itself. Then no node could renew its
     /// certificate there any more.
     fn check_trust(&self, loaded: Loaded) -> Result<Loaded, TlsError> {
         if self.now.load().credentials.is_of_bundle() && !loaded.credentials.is_of_bundle() {
@@ -337,7 +337,7 @@ impl Loaded {
 }
 
 /// Returns the instructions for a new certificate, for a node that cannot renew its certificate
-/// with the one it has. A join token needs controllers that lead, so controllers get theirs from
+/// with the one it has. A join token needs a controller leader, so controllers get theirs from
 /// `hearth ca issue`.
 fn way_back(name: &NodeName) -> String {
     let (role, id) = (name.role, name.id);

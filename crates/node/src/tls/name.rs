@@ -85,7 +85,7 @@ pub struct NodeName {
 }
 
 impl NodeName {
-    /// Returns a name. A cluster id that cannot be part of a URI is refused.
+    /// Returns a name. A cluster id that cannot be part of a URI is rejected.
     pub fn new(cluster: &str, role: NodeRole, id: u64) -> Result<Self, NameError> {
         let plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | '.' | '-');
         if cluster.is_empty() || cluster.len() > CLUSTER_MAX || !cluster.chars().all(plain) {

@@ -1,4 +1,4 @@
-//! A network with TLS: every connection that a role makes or accepts through it is mutual TLS.
+//! A network with TLS: every connection that a role opens or accepts through it is mutual TLS.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -29,19 +29,19 @@ use crate::grpc::FRAME_MAX_BYTES;
 use crate::listen::ListenError;
 use crate::net::{Caller, Net, NetListener, NetStream, SharedNet};
 
-/// The longest time for a handshake. A caller that has not finished by then is cut off.
+/// The handshake timeout. A caller that has not finished by then is disconnected.
 const HANDSHAKE_LIMIT: Duration = Duration::from_secs(5);
-/// The time that a refused caller has to read the reason. If the connection were closed at once,
+/// The time that a rejected caller has to read the reason. If the connection were closed at once,
 /// the alert could be lost.
 const REFUSAL_LIMIT: Duration = Duration::from_secs(1);
 /// The shortest time between two log lines about the same peer with the same reason.
 const COMPLAINT_EVERY_MS: u64 = 30_000;
-/// The most peers for which the last complaint is kept.
+/// The maximum number of peers whose last logged TLS error is remembered.
 const COMPLAINTS_MAX: usize = 64;
 
-/// The most bytes of one read on a connection to a worker.
+/// The maximum bytes of one read on a connection to a worker.
 const READ_BYTES: usize = 64 << 10;
-/// The most bytes of one write. A whole HTTP/2 frame fits; rustls's own limit is smaller.
+/// The maximum bytes of one write. A whole HTTP/2 frame fits; rustls's own limit is smaller.
 const WRITE_BYTES: Option<usize> = Some(FRAME_MAX_BYTES as usize);
 
 /// The server name that rustls needs. It is never sent (no SNI), because the names are in the
@@ -92,7 +92,7 @@ fn read_ahead(stream: NetStream, callee: NodeRole) -> NetStream {
 }
 
 /// Returns a network for a node that has a join token and no certificate. It trusts a controller of
-/// `cluster` if the CA has the fingerprint `pin`. The node itself shows no certificate.
+/// `cluster` if the CA has the fingerprint `pin`. The node itself presents no certificate.
 pub fn joining_net(
     plain: &SharedNet,
     pin: &str,
@@ -135,17 +135,17 @@ impl Net for JoiningNet {
     }
 }
 
-/// The data for error messages about a connection that this node made.
+/// The data for error messages about a connection that this node opened.
 struct Peer {
     own: String,
     addr: String,
-    /// The TLS that limits repeated complaints. `None` for a joining node: its errors go straight
-    /// to the user.
+    /// The TLS that rate-limits repeated error logs. `None` for a joining node: its errors go
+    /// straight to the user.
     tls: Option<Arc<Inner>>,
 }
 
 impl Peer {
-    /// Returns the error with its reason in words. The reason is logged, too.
+    /// Returns the error with a readable reason. The reason is logged, too.
     fn explained(&self, error: &io::Error) -> io::Error {
         let reason = format!("TLS to {}: {}", self.addr, explain(error, &self.own));
         if let Some(tls) = &self.tls {
@@ -171,8 +171,8 @@ async fn connect(
     }
 }
 
-/// A connection that this node made. In TLS 1.3 the caller is done before the callee has checked
-/// its certificate. So a refusal arrives with the first read.
+/// A connection that this node opened. In TLS 1.3 the caller is done before the callee has checked
+/// its certificate. So a rejection arrives with the first read.
 struct Explained {
     stream: client::TlsStream<NetStream>,
     peer: Peer,
@@ -228,11 +228,11 @@ impl AsyncWrite for Explained {
 struct TlsListener {
     plain: Box<dyn NetListener>,
     tls: Arc<Inner>,
-    /// The handshakes in progress. They end with the listener.
+    /// The handshakes in progress. They are aborted with the listener.
     handshakes: JoinSet<Option<NetStream>>,
     /// The callers of these handshakes.
     callers: Handshakes,
-    /// The places for joining nodes.
+    /// The connection slots for joining nodes.
     guests: Arc<Semaphore>,
 }
 
@@ -268,8 +268,8 @@ impl NetListener for TlsListener {
     }
 }
 
-/// Does the handshake and returns the connection with the identity of its caller. Returns `None` if
-/// the caller does not belong to this cluster.
+/// Performs the handshake and returns the connection with the identity of its caller. Returns
+/// `None` if the caller does not belong to this cluster.
 async fn handshake(tls: &Inner, stream: NetStream, guests: Arc<Semaphore>) -> Option<NetStream> {
     let addr = stream.peer();
     let stream = read_ahead(stream, tls.name.role);
@@ -317,7 +317,7 @@ fn caller(stream: &server::TlsStream<NetStream>) -> Option<Caller> {
     Some(Caller::Node(Arc::new(name)))
 }
 
-/// Reads the remaining data of a refused caller. If the connection were closed before, the caller
+/// Reads the remaining data of a rejected caller. If the connection were closed before, the caller
 /// could lose the alert.
 async fn linger(mut stream: NetStream) {
     let mut scrap = [0u8; 1024];
@@ -328,7 +328,7 @@ async fn linger(mut stream: NetStream) {
     let _ = tokio::time::timeout(REFUSAL_LIMIT, reading).await;
 }
 
-/// The last complaint about each peer, with its time.
+/// The last logged error about each peer, with its time.
 #[derive(Debug, Default)]
 pub(super) struct Complaints {
     last: Mutex<BTreeMap<String, (String, u64)>>,

@@ -11,7 +11,7 @@ use crate::config::{DocumentedOptions, HumanDuration};
 #[serde(rename_all = "lowercase")]
 pub enum TlsMode {
     /// TLS if the node has a certificate or a join token. Otherwise plaintext, which the executable
-    /// refuses beyond loopback.
+    /// rejects beyond loopback.
     #[default]
     Auto,
     /// TLS. Without credentials the node does not start.
@@ -33,7 +33,7 @@ pub struct TlsOptions {
     /// Certificates of the trusted CAs, PEM, one or several. Default empty: `ca.pem` in `dir`.
     pub ca: PathBuf,
     /// Certificate of this node, then the intermediate ones, PEM. Default empty: `node.pem` in
-    /// `dir`. If the operator gives this file, Hearth does not renew it. A replaced file is used
+    /// `dir`. If the operator provides this file, Hearth does not renew it. A replaced file is used
     /// without a restart.
     pub cert: PathBuf,
     /// Private key of this node, PEM. Default empty: `node.pem` in `dir`.
@@ -47,7 +47,7 @@ pub struct TlsOptions {
     /// Only for controllers: private key of one of the CAs in `ca`, PEM. It signs for nodes that
     /// join and renew. Default empty: this controller signs nothing.
     pub ca_key: PathBuf,
-    /// Only for controllers: life of the certificates that this controller signs. Default 30d.
+    /// Only for controllers: lifetime of the certificates that this controller signs. Default 30d.
     pub certificate_life: HumanDuration,
     /// Time between two checks for changed files and changes of the cluster's trust. Default 10s.
     pub check_every: HumanDuration,
@@ -83,7 +83,7 @@ pub struct TlsFiles {
 
 impl TlsFiles {
     /// Returns the paths in Hearth's own directory. Certificate and key are in one file. The file
-    /// is replaced whole, so that a crash never leaves one without the other.
+    /// is replaced atomically, so that a crash never leaves one without the other.
     pub fn in_dir(dir: &Path) -> Self {
         Self {
             ca: dir.join("ca.pem"),
@@ -129,7 +129,7 @@ impl TlsOptions {
         }
     }
 
-    /// Whether the operator gives and replaces the certificate or the key.
+    /// Whether the operator provides and replaces the certificate or the key.
     pub fn is_operators(&self) -> bool {
         !self.cert.as_os_str().is_empty() || !self.key.as_os_str().is_empty()
     }

@@ -12,7 +12,7 @@ use tracing::warn;
 use crate::listen::ListenError;
 use crate::net::{Net, NetListener, NetStream, SharedNet};
 
-/// The first byte of a TLS record with an alert, which is the answer of a TLS port to plaintext.
+/// The first byte of a TLS record with an alert, which is the response of a TLS port to plaintext.
 /// HTTP/2 from a server begins with a length below 2^20, so its first byte is 0.
 const ALERT: u8 = 21;
 /// The first byte of a TLS record with a handshake, which a TLS caller sends first. HTTP/2 begins
@@ -56,7 +56,7 @@ struct PlainListener {
     logged: Arc<LoggedOnce>,
 }
 
-/// Whether a refused TLS caller was logged. Callers try again and again, so one log line is enough.
+/// Whether a rejected TLS caller was logged. Callers keep retrying, so one log line is enough.
 #[derive(Debug, Default)]
 pub(crate) struct LoggedOnce(AtomicBool);
 

@@ -1,4 +1,4 @@
-//! The reasons why a node refuses a peer, and why a peer refuses the node. Each is one line, for
+//! The reasons why a node rejects a peer, and why a peer rejects the node. Each is one line, for
 //! logs and for the caller's error.
 
 use std::io;
@@ -13,7 +13,7 @@ use time::format_description::well_known::Rfc3339;
 
 use super::name::{NodeName, NodeRole};
 
-/// The reason why a peer's certificate is refused.
+/// The reason why a peer's certificate is rejected.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
     /// The certificate has expired.
@@ -33,12 +33,12 @@ pub enum Refusal {
         /// The name of the peer.
         found: NodeName,
     },
-    /// The peer has another role than this node wanted to reach.
+    /// The peer has a different role from the one this node wanted to reach.
     #[error("it is {found}, and a {wanted} was to be there")]
     WrongRole {
         /// The role that this node called.
         wanted: NodeRole,
-        /// The name of the peer that answered.
+        /// The name of the peer that responded.
         found: NodeName,
     },
     /// The certificate names no node.
@@ -64,7 +64,7 @@ pub fn fingerprint(der: &[u8]) -> String {
 }
 
 impl Refusal {
-    /// Returns the refusal for an error of the chain check.
+    /// Returns the rejection for an error of the chain check.
     pub(super) fn of_chain(error: &webpki::Error) -> Self {
         match error {
             webpki::Error::CertExpired { not_after, .. } => {
@@ -81,8 +81,8 @@ impl Refusal {
         }
     }
 
-    /// Returns the refusal as an error of rustls. The error's kind decides on the alert that the
-    /// peer gets. From the alert the peer makes the message for its operator: see [`of_alert`].
+    /// Returns the rejection as an error of rustls. The error's kind determines the alert that the
+    /// peer gets. From the alert the peer builds the message for its operator: see [`of_alert`].
     pub(super) fn into_tls(self) -> rustls::Error {
         let at = |ms: u64| UnixTime::since_unix_epoch(Duration::from_millis(ms));
         let error = match self {
@@ -120,7 +120,7 @@ fn of_certificate_error(error: &CertificateError) -> String {
 }
 
 /// Returns the meaning of the peer's alert between nodes of Hearth. `own` is the name that this
-/// node showed.
+/// node presented.
 fn of_alert(alert: AlertDescription, own: &str) -> String {
     match alert {
         AlertDescription::CertificateExpired => {

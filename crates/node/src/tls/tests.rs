@@ -71,7 +71,7 @@ fn dir_of(files: &TlsFiles) -> &Path {
 }
 
 /// Starts a server on TLS. tonic's health service is not in the table of permissions. So a call
-/// that passes TLS is refused by name.
+/// that passes TLS is denied by name.
 async fn serve(tls: &Tls) -> (SocketAddr, JoinHandle<()>) {
     let net = tls.net(&TcpNet::shared(), NodeRole::Controller);
     let any = "127.0.0.1:0".parse().unwrap();
@@ -123,7 +123,7 @@ async fn refused_callers_get_the_reason() {
     let world = World::new();
     let (addr, _served) = serve(&world.tls(NodeRole::Controller)).await;
     let foreign = World::new().issue("c", NodeRole::Worker);
-    // This node trusts the cluster's CA, so that the refusal is the server's.
+    // This node trusts the cluster's CA, so that the rejection comes from the server.
     let foreign = Credentials {
         bundle: world.bundle(),
         ..foreign
@@ -308,8 +308,8 @@ fn a_ca_is_trusted_until_the_nodes_own_certificate_is_of_another() {
     let world = World::new();
     let (tls, files) = world.filed(NodeRole::Controller);
     let other = Authority::generate("c", NOW).unwrap();
-    // The certificate is there twice, so that the file has another length. The file system's clock
-    // does not matter then.
+    // The certificate is there twice, so that the file has a different length. The file system's
+    // clock does not matter then.
     let bundle = Bundle::of(&[other.certificate(), other.certificate()]);
     bundle.save(&files.ca).unwrap();
     tls.reload();

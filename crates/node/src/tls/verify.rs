@@ -23,12 +23,12 @@ use super::refusal::{Refusal, fingerprint};
 pub enum Trust {
     /// A list of CAs.
     Bundle(Bundle),
-    /// The CA with this fingerprint (SHA-256, hex). The peer shows that CA's certificate. This is
-    /// for a joining node, which has the hash from its token.
+    /// The CA with this fingerprint (SHA-256, hex). The peer presents that CA's certificate. This
+    /// is for a joining node, which has the hash from its token.
     Pinned(String),
 }
 
-/// A rule for peers of one kind.
+/// Verifies the certificates of one kind of peer.
 #[derive(Clone)]
 pub struct Verifier {
     trust: Trust,
@@ -49,8 +49,8 @@ impl fmt::Debug for Verifier {
 }
 
 impl Verifier {
-    /// Returns a rule that accepts nodes of `cluster`. If a role is given, it accepts only nodes of
-    /// that role.
+    /// Returns a verifier that accepts nodes of `cluster`. If a role is given, it accepts only
+    /// nodes of that role.
     pub fn new(
         trust: Trust,
         cluster: &str,
@@ -65,7 +65,7 @@ impl Verifier {
         }
     }
 
-    /// Returns the node that shows this certificate at `now_ms`, or the reason to refuse it.
+    /// Returns the node that presents this certificate at `now_ms`, or the reason to reject it.
     pub fn check(
         &self,
         certificate: &CertificateDer<'_>,

@@ -1,4 +1,4 @@
-//! Tests of the verifier: the accepted certificates, and each reason for a refusal.
+//! Tests of the verifier: the accepted certificates, and each reason for a rejection.
 
 use super::*;
 use crate::tls::authority::Authority;
@@ -19,7 +19,7 @@ impl Cluster {
         Self { ca, bundle }
     }
 
-    /// Returns a certificate that was made at `at_ms` and is valid for an hour.
+    /// Returns a certificate that was issued at `at_ms` and is valid for an hour.
     fn issue(&self, cluster: &str, role: NodeRole, at_ms: u64) -> Credentials {
         let name = NodeName::new(cluster, role, 1).unwrap();
         let life = Duration::from_millis(HOUR);
@@ -155,7 +155,7 @@ fn a_pin_believes_the_ca_of_that_hash_alone() {
     check(&pinned, &shown).unwrap();
     let foreign = other.issue("a", NodeRole::Controller, NOW);
     assert_eq!(check(&pinned, &foreign), Err(Refusal::UnknownCa));
-    // A foreign certificate is refused, even with the right CA's certificate beside it.
+    // A foreign certificate is rejected, even with the right CA's certificate beside it.
     let mut mixed = foreign;
     mixed.chain.push(own.ca.certificate().clone());
     assert_eq!(check(&pinned, &mixed), Err(Refusal::UnknownCa));

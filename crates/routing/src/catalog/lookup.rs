@@ -1,9 +1,9 @@
-//! Lookups of functions that the catalog does not know. A controller is asked before the answer is
-//! 404, because the push of the function may be on its way. Each function has at most one question
-//! at a time, however many requests wait for the answer. The answer "no such function" is
-//! remembered for a short time. Both tables are bounded. Events do not use the remembered answer,
-//! because they would be lost. A pending function is looked up too: a client that waited for it at
-//! another gateway may invoke it here before the push arrives.
+//! Looks up functions that are not in the catalog. A controller is queried before responding with
+//! 404, because the function's push may still be in flight. There is at most one query per function
+//! at a time, however many requests wait for it. A "no such function" result is cached briefly.
+//! Both tables are bounded. Events bypass this negative cache, because they would be lost. Pending
+//! functions are looked up too: a client that waited for one at another gateway may invoke it here
+//! before the push arrives.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -20,18 +20,18 @@ use hearth_node::clock::SharedClock;
 use super::{Catalog, FunctionKey, Record, not_found};
 use crate::controllers::Controllers;
 
-/// The time for which the answer "no such function" is remembered.
+/// How long a "no such function" result is cached.
 const MISSING_TTL_MS: u64 = 200;
-/// The pause before a function that exists is asked for again. A request that needs the state waits
-/// for the next answer. So a flood of invocations of one function that is pending for minutes costs
-/// the controllers 20 reads a second.
+/// The pause before a function that exists is queried again. A request that needs the state waits
+/// for the next response. So a flood of invocations of one function that is pending for minutes
+/// costs the controllers 20 reads a second.
 const ASKED_PAUSE_MS: u64 = 50;
-/// The longest time for which an invocation waits to hear whether a function is still pending.
-/// After that the state in the catalog counts. So such invocations do not take the places of others
-/// while the controllers are away.
+/// How long an invocation waits to learn whether a function is still pending. After that the
+/// catalog's state applies, so such invocations do not crowd out others while the controllers are
+/// unavailable.
 const PENDING_WAIT: Duration = Duration::from_secs(2);
-/// The maximum number of functions that are remembered as missing, just asked for, or being asked
-/// for. Beyond that, a flood of made-up names is answered without a memory.
+/// The maximum number of functions tracked as missing, recently queried or being queried. Beyond
+/// that, a flood of made-up names is handled without caching.
 const KEYS_MAX: usize = 4_096;
 
 type Asking = Shared<BoxFuture<'static, Result<Arc<Record>, Error>>>;
@@ -42,18 +42,18 @@ enum Slot {
     Missing {
         until: MonotonicMs,
     },
-    /// The function existed, and is not asked for again before this time.
+    /// The function existed, and is not queried again before this time.
     Asked {
         until: MonotonicMs,
     },
 }
 
-/// The lookups of functions at the controllers.
+/// Looks up functions at the controllers.
 #[derive(Debug)]
 pub struct Lookups {
     catalog: Arc<Catalog>,
     controllers: Arc<Controllers>,
-    /// The clock for the times of the answers.
+    /// The clock for timestamping results.
     clock: SharedClock,
     slots: Mutex<HashMap<FunctionKey, Slot>>,
 }
@@ -86,7 +86,7 @@ impl Lookups {
     ) -> Result<Arc<Record>, Error> {
         let key = FunctionKey::new(&function.account, &function.name);
         match self.known(&key, function) {
-            // The futures are boxed: few functions are pending or unknown, and the questions would
+            // The futures are boxed: few functions are pending or unknown, and the queries would
             // enlarge the state of all invocations.
             Some(record) if record.is_pending(function.qualifier.as_ref()) => {
                 Box::pin(self.settled(function, &key, record, now)).await
@@ -138,8 +138,8 @@ impl Lookups {
         })
     }
 
-    /// Returns the question that is under way, or else a new one. Returns `None` for a function
-    /// that is remembered as missing, unless `is_known` says that the function was created since.
+    /// Returns the query in flight, or else a new one. Returns `None` for a function that is cached
+    /// as missing, unless `is_known` says that the function was created since.
     fn question(&self, key: &FunctionKey, now: MonotonicMs, is_known: bool) -> Option<Asking> {
         let mut slots = self.slots();
         let pause_ms = match slots.get(key) {
@@ -157,8 +157,8 @@ impl Lookups {
     }
 
     /// Finds the function of an event, like [`Self::find`]. The event was accepted because the
-    /// function existed. The function may be newer than the last answer "no such function" here. So
-    /// only the answer to a new question may say that the function does not exist.
+    /// function existed. The function may be newer than the last "no such function" result here. So
+    /// only a fresh query may say that the function does not exist.
     pub(crate) async fn find_for_event(
         &self,
         function: &FunctionRef,
@@ -173,7 +173,7 @@ impl Lookups {
     /// Asks a controller for the function even if the catalog has it, so that the catalog gets its
     /// current state.
     pub async fn refresh(&self, key: &FunctionKey) {
-        // Without an answer, the next update of the catalog brings the state.
+        // If there is no response, the next catalog update delivers the state.
         drop(self.ask(key).await);
     }
 
@@ -184,7 +184,7 @@ impl Lookups {
         Some(record)
     }
 
-    /// Notes that a function created through this gateway is no longer missing.
+    /// Records that a function created through this gateway is no longer missing.
     pub fn made_here(&self, key: &FunctionKey) {
         self.slots().remove(key);
     }
@@ -214,7 +214,7 @@ impl Lookups {
                 ControlReply::Function(function) => {
                     catalog.answered(&function, before.as_ref());
                     // The catalog may have received a newer state or a deletion meanwhile. The next
-                    // answer shows whether that concerns this function.
+                    // response shows whether that concerns this function.
                     catalog.find(&key).ok_or_else(|| {
                         let text = "The function was deleted or made anew just now. Try again.";
                         Error::new(ErrorCode::Unavailable, text)
@@ -230,12 +230,12 @@ impl Lookups {
     }
 }
 
-/// A request that waits for an answer. Only the waiting requests drive a question. So the last one
-/// that leaves removes the question, and a later request gets an answer of its own.
+/// A request waiting for a lookup result. Only waiting requests poll the query, so the last one to
+/// leave removes it, and a later request gets a fresh result.
 struct Waiting<'a> {
     lookups: &'a Lookups,
     key: &'a FunctionKey,
-    /// The question. It is present until the drop.
+    /// The query. Present until drop.
     asking: Option<Asking>,
 }
 
@@ -301,7 +301,7 @@ mod tests {
     use crate::channel::Dialer;
     use crate::testing;
 
-    /// Makes lookups with a controller that never answers.
+    /// Creates lookups with a controller that never responds.
     fn lookups(clock: &SharedClock) -> Lookups {
         let seams = Seams::system();
         let dialer = Dialer::new(Arc::clone(&seams.net), ClusterIdentity::unknown());
@@ -341,7 +341,7 @@ mod tests {
         assert!(matches!(slots[&key], Slot::Missing { until } if until > MonotonicMs(1_000)));
     }
 
-    /// The catalog heard of the creation after the question was sent.
+    /// The catalog learned of the creation after the query was sent.
     #[tokio::test]
     async fn a_pending_function_is_as_the_catalog_has_it_when_no_controller_answers() {
         let lookups = lookups(&Seams::system().clock);

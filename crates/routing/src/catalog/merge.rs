@@ -1,6 +1,6 @@
-//! Rules for which news of a function count. The stream of a controller arrives in the order of the
-//! log. Answers to questions and to changes of this gateway may be late. A late answer does not
-//! undo newer news.
+//! Rules for which update of a function wins. A controller's stream arrives in log order. Responses
+//! to this gateway's queries and changes may be late. A late response never overwrites a newer
+//! update.
 
 use std::cmp::Ordering;
 use std::collections::HashMap;
@@ -10,12 +10,12 @@ use hearth_core::function::Function;
 
 use super::{Catalog, FunctionKey, Record};
 
-/// The age of a document: a larger value is newer.
+/// The version of a document: a larger value is newer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Edition {
     /// Log index of the newest change in the document.
     pub(super) generation: u64,
-    /// Whether the last creation or update has finished. Its end raises no index.
+    /// Whether the last creation or update has finished. Finishing does not advance the index.
     is_settled: bool,
 }
 
@@ -28,18 +28,18 @@ impl Edition {
     }
 }
 
-/// The way in which a document arrived.
+/// How a document arrived.
 #[derive(Clone, Copy, Debug)]
 enum Heard<'a> {
     Stream,
-    /// An answer, with the record that was known when the question was sent.
+    /// A response, with the record that was known when the query was sent.
     Answer(Option<&'a Arc<Record>>),
 }
 
 #[derive(Clone, Debug)]
 pub(super) enum Known {
     Live(Arc<Record>),
-    /// The tombstone of a function that was deleted through this gateway. Older news of the
+    /// The tombstone of a function that was deleted through this gateway. Older updates to the
     /// function are ignored.
     Deleted {
         generation: u64,
@@ -54,7 +54,7 @@ impl Known {
         };
         match (edition.cmp(&known.edition), heard) {
             (Ordering::Greater, _) | (Ordering::Equal, Heard::Stream) => true,
-            // An answer contains all that was known when the question was sent. It may lack newer
+            // A response contains all that was known when the query was sent. It may lack newer
             // changes.
             (Ordering::Equal, Heard::Answer(before)) => {
                 before.is_some_and(|before| Arc::ptr_eq(before, known))
@@ -73,7 +73,7 @@ fn urls_of(known: Option<&Known>, key: &FunctionKey) -> Vec<(String, FunctionKey
 }
 
 impl Catalog {
-    /// Merges news from the stream of a controller. Older news change nothing.
+    /// Merges updates from the stream of a controller. Older updates are ignored.
     pub fn merge<'f>(&self, functions: impl IntoIterator<Item = &'f Function>) {
         let items = functions.into_iter().map(|function| {
             (
@@ -90,9 +90,9 @@ impl Catalog {
         self.index_urls(touched);
     }
 
-    /// Merges the answer to a question or to a change. `before` is the result of [`Self::find`]
-    /// before the request was sent. Returns whether the answer was taken. If not, the known record
-    /// is newer, or arrived meanwhile and may be newer.
+    /// Merges the response to a query or to a change. `before` is the result of [`Self::find`]
+    /// before the request was sent. Returns whether the response was applied. If not, the known
+    /// record is newer, or arrived meanwhile and may be newer.
     pub fn answered(&self, function: &Function, before: Option<&Arc<Record>>) -> bool {
         let key = FunctionKey::new(&function.account, &function.name);
         let touched = self.functions.update(&key, |map| {
@@ -103,8 +103,8 @@ impl Catalog {
         is_taken
     }
 
-    /// Takes a document if it counts, and returns the URLs that the function had and has. A record
-    /// is made only then, because that also sets the function's limits.
+    /// Applies a document if it wins, and returns the function's old and new URLs. The record is
+    /// built only in that case, because building it also sets the function's limits.
     fn take(
         &self,
         map: &mut HashMap<FunctionKey, Known>,
@@ -126,9 +126,9 @@ impl Catalog {
         Some(touched)
     }
 
-    /// Notes that this gateway deleted the function. `before` is the result of [`Self::find`]
+    /// Records that this gateway deleted the function. `before` is the result of [`Self::find`]
     /// before the deletion was requested. A newer record may be a new function, so the stream
-    /// decides about it.
+    /// determines its fate.
     pub fn deleted_here(&self, key: &FunctionKey, before: Option<&Arc<Record>>) {
         let Some(before) = before else { return };
         let touched = self.functions.update(key, |map| {
@@ -146,8 +146,8 @@ impl Catalog {
         self.index_urls(touched);
     }
 
-    /// Removes the functions that a controller reports as deleted as of `index`. Older answers with
-    /// these functions may still be on their way.
+    /// Removes the functions that a controller reports as deleted as of `index`. Older responses
+    /// with these functions may still be in flight.
     pub(super) fn forget(&self, keys: Vec<FunctionKey>, index: u64) {
         for key in &keys {
             self.tombstones.note(key.clone(), index);
@@ -162,7 +162,7 @@ impl Catalog {
         self.index_urls(touched);
     }
 
-    /// Removes the functions that a complete snapshot does not name.
+    /// Removes the functions that a complete snapshot does not contain.
     pub(super) fn completed(&self, named: impl Fn(&FunctionKey) -> bool) {
         let mut touched = Vec::new();
         self.functions.retain(|key, known| {
@@ -237,7 +237,7 @@ mod tests {
         assert_eq!(found(&catalog), Some(6), "made again");
     }
 
-    /// The end of a creation or update raises no generation.
+    /// Completing a creation or update does not advance the generation.
     #[test]
     fn a_late_answer_does_not_make_a_settled_function_pending_again() {
         let catalog = Catalog::new("us-east-1".into());

@@ -1,6 +1,6 @@
 //! The catalog: a copy of the cluster's functions, which a controller pushes and which requests
 //! read without locks. Changes through this gateway are merged at once, so that a client reads its
-//! own writes here. `watch` keeps the copy current. `merge` decides which of two documents counts.
+//! own writes here. `watch` keeps the copy current. `merge` decides which of two documents wins.
 //! `lookup` handles functions that are not in the copy. `urls` finds a function by one of its URLs.
 
 mod lookup;
@@ -42,7 +42,7 @@ pub struct FunctionKey {
 }
 
 impl FunctionKey {
-    /// Makes a key of copies.
+    /// Creates a key by cloning its parts.
     pub fn new(account: &AccountId, name: &FunctionName) -> Self {
         Self {
             account: account.clone(),
@@ -70,7 +70,7 @@ pub struct Entry {
     pub isolates_tenants: bool,
     /// The limits of the function's durable executions. `None`: the function is not durable.
     pub durable: Option<DurableTerms>,
-    /// The function's mark in the lineage of requests.
+    /// The function's marker in the request lineage.
     pub mark: Mark,
     /// Whether the function may continue a recursive loop.
     pub may_loop: bool,
@@ -179,7 +179,7 @@ impl Record {
     }
 
     /// Returns the version that a qualifier names. The weights of an alias decide between its
-    /// versions. `chance` is uniform over all values.
+    /// versions. `chance` is a uniformly distributed random value.
     pub fn find(&self, qualifier: Option<&Qualifier>, chance: u64) -> Option<Arc<Entry>> {
         self.entry(qualifier, chance).cloned()
     }
@@ -196,7 +196,7 @@ impl Record {
     /// Whether a version that the qualifier may lead to is still pending, as far as this gateway
     /// knows.
     fn is_pending(&self, qualifier: Option<&Qualifier>) -> bool {
-        // An alias has two versions at most: the lowest chance and the highest lead to both.
+        // An alias has two versions at most: the lowest random value and the highest cover both.
         [0, u64::MAX]
             .into_iter()
             .filter_map(|chance| self.entry(qualifier, chance))
@@ -251,7 +251,7 @@ pub struct Catalog {
 }
 
 impl Catalog {
-    /// Makes an empty catalog.
+    /// Creates an empty catalog.
     pub fn new(region: String) -> Self {
         Self {
             region,
@@ -269,7 +269,7 @@ impl Catalog {
         self.first_snapshot.initialized()
     }
 
-    /// Waits until the catalog is complete. The mirror of documents is complete then too.
+    /// Waits until the catalog is complete. The document mirror is complete then too.
     pub async fn wait_until_complete(&self) {
         self.first_snapshot.wait().await;
     }

@@ -1,5 +1,5 @@
 //! Tombstones of functions that a controller reported as deleted. A tombstone is kept for as long
-//! as a late answer may still name the function. Functions that this gateway deleted itself have
+//! as a late response may still name the function. Functions that this gateway deleted itself have
 //! their tombstones in the catalog.
 
 use std::collections::HashMap;
@@ -8,7 +8,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use super::FunctionKey;
 
 /// The maximum number of tombstones in each of the two generations. Far fewer functions are deleted
-/// in the seconds by which an answer may be late.
+/// in the seconds by which a response may be late.
 const MARKS_MAX: usize = 4_096;
 
 /// The deleted functions, each with the log index as of which the function does not exist.
@@ -29,7 +29,7 @@ impl Tombstones {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Notes that the function does not exist as of `index`.
+    /// Records that the function does not exist as of `index`.
     pub(super) fn note(&self, key: FunctionKey, index: u64) {
         let mut ages = self.ages();
         if ages.newer.len() >= MARKS_MAX {
@@ -54,7 +54,7 @@ impl Tombstones {
         ages.older.remove(key);
     }
 
-    /// Removes all tombstones. The log starts again, so its old indexes have no meaning.
+    /// Removes all tombstones. The log is restarting, so its old indexes have no meaning.
     pub(super) fn clear(&self) {
         *self.ages() = Ages::default();
     }

@@ -13,7 +13,7 @@ use crate::sharded::Sharded;
 /// The functions by the ids of their URLs.
 pub(super) type Index = Sharded<String, FunctionKey>;
 
-/// A URL that exists.
+/// An existing function URL.
 #[derive(Debug)]
 pub struct Url {
     /// The function that the URL belongs to.
@@ -51,7 +51,7 @@ impl Catalog {
         })
     }
 
-    /// Updates the index for the URLs that changed functions had or have.
+    /// Updates the index for the old and new URLs of changed functions.
     pub(super) fn index_urls(&self, touched: Vec<(String, FunctionKey)>) {
         let change = |map: &mut HashMap<String, FunctionKey>, id: String, key: FunctionKey| {
             // The catalog is read under the lock of the index. So the later of two simultaneous

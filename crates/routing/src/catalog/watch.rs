@@ -1,5 +1,5 @@
-//! The watch that keeps the catalog current. The gateway watches one controller, and changes to the
-//! next one when the first is silent or sends no changes any more. Functions go to the catalog,
+//! The watch that keeps the catalog current. The gateway watches one controller, and switches to
+//! the next one when the first is silent or stops sending changes. Functions go to the catalog,
 //! workers to the invoker.
 
 use std::collections::HashSet;
@@ -22,19 +22,19 @@ use crate::controllers::Controllers;
 use crate::drain::Drain;
 use crate::invoke::{Invoker, WorkerAddress};
 
-/// The silence after which a watch is lost: "an update without content every second so that silence
-/// means loss", and three updates are missing.
+/// How much silence marks a watch as lost: three missed updates, given "an update without content
+/// every second so that silence means loss".
 const SILENCE: Duration = Duration::from_millis(3_500);
 /// Bounds of the pause before another controller is watched.
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
 const BACKOFF_MAX: Duration = Duration::from_secs(1);
 
-/// The time for which a snapshot older than the known state is refused, in milliseconds. In that
-/// time a controller that is behind catches up, or another one is watched. After it no newer
-/// snapshot exists, so the cluster has started again.
+/// How long a snapshot older than the known state is rejected, in milliseconds. In that time a
+/// lagging controller catches up, or another one is watched. After that, no newer snapshot exists,
+/// so the cluster must have been started afresh.
 const OLDER_REFUSED_MS: u64 = 10_000;
 
-/// The age of the catalog's state.
+/// Tracks how recent the catalog's state is.
 #[derive(Debug, Default)]
 struct Newest {
     /// Log index of the last change that was received.
@@ -45,7 +45,7 @@ struct Newest {
 }
 
 impl Newest {
-    /// Whether to take a complete snapshot as of `index`.
+    /// Whether to accept a complete snapshot as of `index`.
     fn takes(&mut self, index: u64, now: MonotonicMs) -> bool {
         if index < self.index {
             let since = *self.older_since.get_or_insert(now);
@@ -57,9 +57,9 @@ impl Newest {
         true
     }
 
-    /// Notes the index of an update with changes. An update without changes may have a higher index
-    /// than every snapshot. A snapshot has the index of the last command, but the log has other
-    /// entries too.
+    /// Records the index of an update with changes. An update without changes may have a higher
+    /// index than every snapshot. A snapshot has the index of the last command, but the log has
+    /// other entries too.
     fn on_update(&mut self, update: &pb::CatalogUpdate) {
         let has_changes = !update.functions.is_empty()
             || !update.deleted_functions.is_empty()
@@ -79,11 +79,11 @@ struct Snapshot {
     workers: HashSet<NodeId>,
 }
 
-/// The parts that the watch needs.
+/// The dependencies of the watch.
 #[derive(Debug)]
 pub(crate) struct Watching {
     pub(crate) catalog: Arc<Catalog>,
-    /// Documents of services.
+    /// The services' documents.
     pub(crate) mirror: Arc<Mirror>,
     pub(crate) controllers: Arc<Controllers>,
     pub(crate) invoker: Arc<Invoker>,
@@ -93,7 +93,7 @@ pub(crate) struct Watching {
     pub(crate) addr: String,
 }
 
-/// Watches the controllers until the gateway ends.
+/// Watches the controllers until the gateway shuts down.
 pub(crate) async fn run(watching: Watching, token: CancellationToken) {
     let mut backoff = BACKOFF_MIN;
     let mut watched_last = None;
@@ -127,8 +127,8 @@ pub(crate) async fn run(watching: Watching, token: CancellationToken) {
 }
 
 impl Watching {
-    /// Watches the next controller until it is lost or behind. Returns `Ok` if the controller sent
-    /// a complete snapshot before.
+    /// Watches the next controller until it is lost or falls behind. Returns `Ok` if the controller
+    /// sent a complete snapshot before.
     async fn watch_one(&self, last: &mut Option<usize>, newest: &mut Newest) -> Result<(), Status> {
         let request = pb::WatchCatalogRequest {
             node_id: self.invoker.parts.node_id.0,
@@ -180,7 +180,7 @@ impl Watching {
         }
     }
 
-    /// Starts a snapshot, or refuses one of a controller that is behind. An old snapshot would undo
+    /// Starts a snapshot, or rejects one from a lagging controller. An old snapshot would roll back
     /// known functions, workers and limits.
     fn begin_snapshot(&self, newest: &mut Newest, index: u64) -> Result<(), Status> {
         let is_older = index < newest.index;
@@ -264,8 +264,8 @@ fn take(
     }
 }
 
-/// Takes the functions of an update. A watch sends them in the order of the log. A function that it
-/// names after the deletion exists again, possibly from a backup and with an old number.
+/// Applies the functions in an update. A watch sends them in log order. A function that appears
+/// after its deletion exists again, possibly restored from a backup and with an old number.
 fn take_functions(catalog: &Catalog, snapshot: &mut Snapshot, functions: &[Function]) {
     for function in functions {
         let key = FunctionKey::new(&function.account, &function.name);
@@ -275,8 +275,8 @@ fn take_functions(catalog: &Catalog, snapshot: &mut Snapshot, functions: &[Funct
     catalog.merge(functions);
 }
 
-/// Reads a function. Returns `None` for a function of a newer version of Hearth that this version
-/// cannot read.
+/// Decodes a function. Returns `None` for a function from a newer version of Hearth that this
+/// version cannot read.
 fn readable(bytes: &[u8]) -> Option<Function> {
     decode_function(bytes)
         .inspect_err(|error| warn!(%error, "a function in the catalog cannot be read"))

@@ -1,5 +1,5 @@
-//! One attempt of one event: the decision whether to run it, the run, and the decision about the
-//! event after it. The rules are in `hearth_core::events::retry`.
+//! One attempt of an event: decide whether to run it, run it, and decide what happens to it next.
+//! The rules are in `hearth_core::events::retry`.
 
 use std::sync::OnceLock;
 
@@ -18,9 +18,9 @@ use super::run::{Found, Run, find, run};
 use super::run_slots::RunSlot;
 use crate::invoke::InvokeOutcome;
 
-/// Runs an event that this gateway has leased. If that was the end of the event, the function's
-/// destinations are notified. The run slot of the event ends when the function has answered. From
-/// then on `decided` contains the decision about the event.
+/// Runs an event that this gateway has leased. If this completes the event, the function's
+/// destinations are notified. The event's run slot is released when the function has responded.
+/// From then on `decided` contains the decision about the event.
 pub(super) async fn attempt(
     events: &Events,
     event: Leased,

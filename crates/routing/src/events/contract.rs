@@ -20,9 +20,9 @@ use crate::channel::Dialer;
 use crate::controllers::Controllers;
 use crate::messages::MessageLog;
 
-/// The time limit for each step that must happen. No step takes so long.
+/// The time limit for each step that must happen. No step should take this long.
 const WAIT: Duration = Duration::from_secs(30);
-/// The time for which a test checks that a log does not give out an event.
+/// The time for which a test checks that a log does not hand out an event.
 const MOMENT: Duration = Duration::from_millis(300);
 const LONG: Duration = Duration::from_secs(60);
 /// The shortest lease that the log allows.
@@ -64,7 +64,7 @@ struct Logs {
     other: Log,
 }
 
-/// The time of two elections on a busy machine.
+/// Long enough for two elections on a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(20);
 const CLUSTER: &str = "test";
 
@@ -256,7 +256,7 @@ async fn a_renewed_lease_is_held(logs: Logs) {
         if logs.one.renew(&[leased.lease], LONG).await.unwrap() == [true] {
             break;
         }
-        // On a busy host a short lease may end before its renewal.
+        // On a busy host a short lease may expire before its renewal.
         assert!(tries.next().is_some(), "no lease is renewed");
     }
     let later = logs.other.lease(want(1, LONG, SHORT + MOMENT)).await;
@@ -297,7 +297,7 @@ async fn no_event_is_given_to_two_dispatchers(logs: Logs) {
         let (log, all_taken) = (log.clone(), Arc::clone(&all_taken));
         tokio::spawn(async move {
             let mut taken = Vec::new();
-            // On a busy host the log may be idle for a moment before all events are taken.
+            // On a busy host the log may be idle for a moment before all events are leased.
             let mut pauses = 0..10;
             loop {
                 let leased = log.lease(want(7, LONG, SHORT)).await.unwrap();
@@ -322,7 +322,7 @@ async fn no_event_is_given_to_two_dispatchers(logs: Logs) {
     assert_eq!((taken.len(), different.len()), (EVENTS, EVENTS));
 }
 
-/// Makes a test of each case.
+/// Generates a test for each case.
 macro_rules! contract {
     ($($case:ident,)*) => {
         mod cases {

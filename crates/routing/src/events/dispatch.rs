@@ -1,5 +1,4 @@
-//! The dispatcher: it leases due events from the log and runs as many at a time as there is room
-//! for.
+//! The dispatcher: it leases due events from the log and runs as many at a time as capacity allows.
 
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
@@ -26,13 +25,13 @@ use super::{Events, LEASE};
 
 /// The maximum number of events in one lease request to one group.
 const BATCH: usize = 32;
-/// The same number while no events arrive, or while some events may have to wait for their run
-/// slots.
+/// The smaller batch size, used while no events arrive or while some events may have to wait for
+/// their run slots.
 const FEW: usize = 4;
 /// The longest wait for a due event.
 const WAIT: Duration = Duration::from_secs(10);
-/// The same wait while room is short, or while events of some functions are not wanted. These
-/// events may be wanted soon.
+/// The shorter wait, used while capacity is low or while some functions' events are being skipped.
+/// Those events may be wanted soon.
 const SHORT_WAIT: Duration = Duration::from_millis(100);
 /// The pause after a failed request to the log, and while this gateway drains.
 const PAUSE: Duration = Duration::from_millis(500);
@@ -40,29 +39,30 @@ const PAUSE: Duration = Duration::from_millis(500);
 const LARGEST_KIB: u32 = 1_024;
 /// The memory for all events that run, in KiB.
 const MEMORY_KIB: usize = 256 * 1_024;
-/// The time for which an event may wait for its run slot while other events need its room. A lease
-/// that is given back costs the log two commands, so this time is not shorter.
+/// The time for which an event may wait for its run slot while other events need its capacity.
+/// Releasing a lease costs the log two commands, so this time is not shorter.
 const SLOT_WAIT: Duration = Duration::from_secs(1);
-/// The delay before an event that gave up its room is due again, in milliseconds.
+/// The delay before an event that gave up its capacity is due again, in milliseconds.
 const ROOM_MADE_MS: u64 = 10_000;
 /// The maximum number of settlements that wait to be sent.
 const SETTLEMENTS: usize = 1_024;
-/// The time for running attempts to finish when the gateway ends.
+/// The time for running attempts to finish when the gateway shuts down.
 const LAST: Duration = Duration::from_secs(4);
-/// The time after that to give back the events that still run, so that other gateways take them.
+/// The time after that to release the events that are still running, so that other gateways lease
+/// them.
 const GIVING_BACK: Duration = Duration::from_millis(500);
 
-/// The room for attempts.
+/// The capacity for concurrent attempts.
 #[derive(Debug)]
 struct Room {
     total: usize,
     slots: Arc<Semaphore>,
     memory: Arc<Semaphore>,
-    /// Whether at most the last of the room was free when places were requested.
+    /// Whether capacity was nearly or fully exhausted when permits were requested.
     is_short: AtomicBool,
 }
 
-/// The room of one attempt.
+/// The capacity reserved for one attempt.
 #[derive(Debug)]
 struct Place {
     _slot: OwnedSemaphorePermit,
@@ -70,7 +70,7 @@ struct Place {
 }
 
 impl Place {
-    /// Gives back the memory that the event does not need.
+    /// Releases the memory that the event does not need.
     fn shrink_to(&mut self, bytes: usize) {
         let needed = bytes.div_ceil(1_024).max(1);
         drop(
@@ -90,7 +90,7 @@ impl Room {
         }
     }
 
-    /// Returns how much room is free. `places` are taken, but have no events yet.
+    /// Returns how much capacity is free. `places` are reserved, but have no events yet.
     fn space(&self, places: &[Place]) -> Space {
         let kib = places.iter().map(|place| place.memory.num_permits());
         let memory = self.memory.available_permits() + kib.sum::<usize>();
@@ -98,10 +98,10 @@ impl Room {
         Space::of(slots, self.total).min(Space::of(memory, MEMORY_KIB))
     }
 
-    /// Returns at most `most` places. Waits for the first one, and takes more as far as they are
-    /// free.
+    /// Returns at most `most` permits. Waits for the first one, and takes more if they are
+    /// available.
     async fn places(&self, most: usize) -> Vec<Place> {
-        // All places that are taken at this moment belong to events.
+        // All permits held at this moment belong to events.
         let is_short = self.space(&[]) == Space::Last;
         self.is_short.store(is_short, Relaxed);
         let slots = Arc::clone(&self.slots).acquire_owned().await;
@@ -123,7 +123,7 @@ impl Room {
         places
     }
 
-    /// Returns when an event that waits for its run slot must give up its room.
+    /// Returns when an event that waits for its run slot must give up its capacity.
     async fn needed(&self) {
         loop {
             tokio::time::sleep(SLOT_WAIT).await;
@@ -135,8 +135,8 @@ impl Room {
 }
 
 /// Returns the run slot of an event, or the number of milliseconds after which the event is due
-/// again. The log can leave out only a limited number of functions. More functions may be at their
-/// limits, and for long. Their waiting events must not take all room.
+/// again. The log can skip only a limited number of functions. More functions may be at their
+/// limits, and for a long time. Their waiting events must not use up all capacity.
 async fn run_slot(
     room: &Room,
     run_slots: &Arc<RunSlots>,
@@ -153,7 +153,7 @@ async fn run_slot(
 }
 
 /// Dispatches events until `stop`. Each group of the log has its own dispatcher, and all share the
-/// room.
+/// capacity.
 pub(crate) async fn run(events: Arc<Events>, stop: CancellationToken) {
     let room = Arc::new(Room::new(events.options.max_in_flight));
     let run_slots = Arc::new(RunSlots::default());
@@ -196,7 +196,7 @@ impl Dispatcher {
         let (log, running) = (&self.log, &self.running);
         let (settlements, queue) = mpsc::channel(SETTLEMENTS);
         let settling = settle::run(Arc::clone(log), Arc::clone(running), queue, stop.clone());
-        // Leases are not renewed after `stop`: the last attempts end before their leases.
+        // Leases are not renewed after `stop`: the last attempts finish before their leases expire.
         let clock = self.events.functions.seams.clock.clone();
         let renewing = settle::renew(Arc::clone(log), Arc::clone(running), clock, stop.clone());
         tokio::join!(settling, renewing, self.poll(settlements, stop));
@@ -207,13 +207,13 @@ impl Dispatcher {
         let end = CancellationToken::new();
         let mut most = FEW;
         loop {
-            // Removes the attempts that have ended.
+            // Removes the attempts that have finished.
             while attempts.try_join_next().is_some() {}
             let taken = tokio::select! {
                 () = stop.cancelled() => break,
                 taken = self.take(most) => taken,
             };
-            // While no events arrive, each group holds little room.
+            // While no events arrive, each group holds little capacity.
             most = if taken.len() < most { FEW } else { BATCH };
             for (event, place) in taken {
                 let attempt = self.attempt(event, place, &settlements, &stop, &end);
@@ -232,7 +232,7 @@ impl Dispatcher {
         attempts.shutdown().await;
     }
 
-    /// Runs the attempt of a leased event, until its settlement is on its way.
+    /// Runs the attempt of a leased event, until its settlement is submitted.
     fn attempt(
         &self,
         event: Leased,
@@ -270,7 +270,7 @@ impl Dispatcher {
                         None => given_back(lease, time.at(events.functions.now())),
                     },
                 },
-                // The lease ended during the wait, so another dispatcher has the event by now.
+                // The lease expired during the wait, so another dispatcher has the event by now.
                 Ok(_) => return,
                 Err(after_ms) => given_back(lease, time.at(events.functions.now().plus(after_ms))),
             };
@@ -280,7 +280,7 @@ impl Dispatcher {
         }
     }
 
-    /// Leases at most `most` due events, and returns each with its place.
+    /// Leases at most `most` due events, and returns each with its permit.
     async fn take(&self, most: usize) -> Vec<(Leased, Place)> {
         let Self {
             events,
@@ -295,7 +295,7 @@ impl Dispatcher {
         let most = if run_slots.are_limited() { FEW } else { most };
         let places = room.places(most).await;
         let skip = run_slots.full(room.space(&places), events.functions.now());
-        // Other groups may have events for these places.
+        // Other groups may have events for these permits.
         let is_wanted_elsewhere = !skip.is_empty() || room.is_short.load(Relaxed);
         let want = Want {
             count: u32::try_from(places.len()).unwrap_or(u32::MAX),
@@ -324,13 +324,13 @@ impl Dispatcher {
     }
 }
 
-/// Whether all attempts end within this time.
+/// Whether all attempts finish within this time.
 async fn ended(attempts: &mut JoinSet<()>, time: Duration) -> bool {
     let all = async { while attempts.join_next().await.is_some() {} };
     tokio::time::timeout(time, all).await.is_ok()
 }
 
-/// Returns the settlement of a decided event if the end of the gateway cuts off its attempt. A
+/// Returns the settlement of a decided event if gateway shutdown interrupts its attempt. A
 /// successful event only waits for its destination, and does not run again for that. A failed event
 /// may run again, because its destination must be notified.
 fn cut_off(
@@ -353,8 +353,8 @@ fn cut_off(
     Change { lease, step }
 }
 
-/// Returns the settlement of an event without a result of its function. The event gave up its room,
-/// or was waiting when the gateway's shutdown began, or was running when the gateway ended.
+/// Returns the settlement of an event that has no function result. The event gave up its capacity,
+/// was waiting when shutdown started, or was still running when the gateway exited.
 fn given_back(lease: LeaseId, due: UnixMs) -> Change {
     let counts = false;
     let step = Step::Return {

@@ -1,5 +1,5 @@
 //! The message log of events, as dispatchers see it. [`EventLog`] stores events, and [`EventGroup`]
-//! gives out the events of one group.
+//! leases out the events of one group.
 
 use std::collections::BTreeSet;
 use std::fmt::Debug;
@@ -45,12 +45,12 @@ pub(crate) struct Want {
     pub(crate) count: u32,
     pub(crate) lease: Duration,
     pub(crate) wait: Duration,
-    /// The functions of which no events are wanted.
+    /// The functions whose events should be skipped.
     pub(crate) skip: BTreeSet<FunctionKey>,
 }
 
 /// The log for senders. `Unavailable` is returned only after the log's own deadline. So a caller
-/// that waits for an unavailable log asks again without a pause.
+/// that waits for an unavailable log retries without a pause.
 #[async_trait]
 pub(crate) trait EventLog: Debug + Send + Sync {
     /// Stores an event, once for each request id. When this returns, the event survives the loss of

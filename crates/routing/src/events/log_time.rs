@@ -10,9 +10,9 @@ use super::LEASE;
 /// The log's clock, as known from one lease.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct LogTime {
-    /// The time of the lease by the log's clock.
+    /// The time of the lease on the log's clock.
     leased: UnixMs,
-    /// The time at which the event arrived, by this gateway's clock.
+    /// The time at which the event arrived, on this gateway's clock.
     came: MonotonicMs,
 }
 
@@ -22,7 +22,7 @@ impl LogTime {
         let lease_ms = u64::try_from(LEASE.as_millis()).unwrap_or(u64::MAX);
         let leased = match *phase {
             Phase::Leased { until, .. } => UnixMs(until.0.saturating_sub(lease_ms)),
-            // Logs do not give out events in these phases. Their times are by the log's clock, too.
+            // Logs do not lease out events in these phases. Their times use the log's clock, too.
             Phase::Queued { due: at } | Phase::Settled { at, .. } => at,
         };
         Self { leased, came: now }

@@ -1,13 +1,13 @@
 //! Event (asynchronous) invocations. A client's event is in the message log when the client gets
-//! the answer 202. Any gateway leases the event from there and runs it on the one invoke path. The
-//! rules of `hearth_core::events` decide about retries. At the end of the event the gateway
+//! the 202 response. Any gateway leases the event from there and runs it on the shared invoke path.
+//! The rules of `hearth_core::events` govern retries. When the event completes, the gateway
 //! notifies the function's destinations.
 //!
 //! - `log`: the message log as gateways see it, and the log of the controllers; `log_time`: its
 //!   clock;
 //! - `dispatch`: leases, and the number of simultaneous attempts;
 //! - `attempt`: one attempt of one event;
-//! - `run`: the run of a function without a waiting client;
+//! - `run`: running a function without a waiting client;
 //! - `settle`: settlements of events in batches, and lease renewals for long attempts;
 //! - `tell`: destinations and dead-letter queues.
 
@@ -60,14 +60,14 @@ pub use run::Found;
 /// again after that time.
 const LEASE: Duration = Duration::from_secs(30);
 
-/// The parts and options of [`Events`], in addition to those of [`Routing`].
+/// The dependencies and options of [`Events`], in addition to those of [`Routing`].
 #[derive(Debug)]
 pub struct Feeding<'a> {
     /// Options of event invocations.
     pub options: &'a EventOptions,
     /// The time limit for an operation of the message log.
     pub control_timeout: Duration,
-    /// Clients of destinations and event sources.
+    /// Clients for destinations and event sources.
     pub services: Services,
     /// The issuer of identity tokens for functions, or `None` without an issuer.
     pub token_issuer: Option<TokenIssuer>,
@@ -75,13 +75,13 @@ pub struct Feeding<'a> {
     pub metrics: &'a hearth_node::metrics::Metrics,
 }
 
-/// The runner of functions without a client: for events of the message log and messages of event
+/// Runs functions without a waiting client, for events from the message log and messages from event
 /// sources.
 #[derive(Debug)]
 pub struct Events {
     /// The message log.
     pub log: MessageLog,
-    /// Clients of destinations and event sources.
+    /// Clients for destinations and event sources.
     pub services: Services,
     /// Memory for records on their way to destinations.
     pub(crate) records: Arc<Memory>,
@@ -99,7 +99,7 @@ pub struct Events {
 }
 
 impl Events {
-    /// Makes the parts. The controllers keep the message log.
+    /// Creates the event runner. The controllers store the message log.
     pub fn new(routing: &Routing, feeding: Feeding<'_>) -> Arc<Self> {
         let Routing {
             functions,
@@ -181,7 +181,7 @@ impl Events {
         Ok(())
     }
 
-    /// Notifies the destinations of a function that an event of a durable execution has ended.
+    /// Notifies the destinations of a function that an event of a durable execution has completed.
     /// `accepted` is the time of its start. An error means that the function cannot be found now.
     pub async fn ended(
         &self,
@@ -242,7 +242,7 @@ impl Events {
     /// Checks that this gateway can read the source of a mapping.
     ///
     /// # Errors
-    /// The text says which option is missing.
+    /// The message says which option is missing.
     pub fn check_source(
         &self,
         account: &AccountId,
@@ -251,8 +251,8 @@ impl Events {
         sources::broker(self, account, mapping).map(drop)
     }
 
-    /// Starts to run functions, until `serving` ends. The returned token ends when the last run has
-    /// ended.
+    /// Starts running functions until `serving` is cancelled. The returned token is cancelled when
+    /// the last run has finished.
     pub fn run(
         self: &Arc<Self>,
         serving: &CancellationToken,

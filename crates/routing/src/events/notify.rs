@@ -1,7 +1,7 @@
-//! Notifications of the end of an event. They go to the function's destination for that end, and
-//! for a failure also to its dead-letter queue. Each is tried a few times. "If Lambda can't send a
-//! record to a destination, it sends a `DestinationDeliveryFailures` metric", and this gateway also
-//! writes a line to its log.
+//! Notifications that an event has completed. They go to the function's destination for that
+//! outcome, and for a failure also to its dead-letter queue. Each is tried a few times. "If Lambda
+//! can't send a record to a destination, it sends a `DestinationDeliveryFailures` metric", and this
+//! gateway also writes a line to its log.
 
 use std::sync::Arc;
 
@@ -30,19 +30,19 @@ use crate::catalog::{Entry, Record, not_found};
 use crate::invoke::{InvokeOutcome, or_empty};
 use crate::sources::memory::{Memory, Room};
 
-/// Largest messages of AWS's topics.
+/// The maximum message size of AWS topics.
 const TOPIC_MAX_BYTES: usize = 256 * 1_024;
-/// Largest messages of AWS's queues. AWS's event buses took less for a long time. A destination
-/// that takes less refuses the message, and the gateway sees the refusal.
+/// The maximum message size of AWS queues. AWS event buses long had a lower limit. A destination
+/// with a lower limit rejects the message, and the gateway sees the rejection.
 const MESSAGE_MAX_BYTES: usize = 1_024 * 1_024;
 
-/// The end of an event.
+/// A completed event.
 #[derive(Debug)]
 pub(super) struct Ending<'a> {
     pub(super) at: UnixMs,
     pub(super) event: &'a Leased,
     pub(super) condition: Condition,
-    /// The mark of the event's function.
+    /// The lineage marker of the event's function.
     pub(super) mark: Mark,
     /// The number of attempts that count, including the last one.
     pub(super) attempts: u32,
@@ -50,7 +50,8 @@ pub(super) struct Ending<'a> {
 
 /// The two forms of the record for a destination.
 struct Records {
-    /// The record with its payloads, if the destination may take them and there is memory for them.
+    /// The record with its payloads, if the destination may accept them and there is memory for
+    /// them.
     whole: Option<(Room, String)>,
     /// The record without its payloads.
     brief: String,
@@ -64,7 +65,7 @@ enum NotifyError {
     /// No permission says whether the function of the other account may be invoked from here.
     #[error("it is a function of another account")]
     Foreign,
-    /// The end of the destination's own event would cause the same notification again, in an
+    /// The completion of the destination's own event would cause the same notification again, in an
     /// endless loop.
     #[error("it is a part of the recursive loop that was stopped")]
     Loop,
@@ -77,7 +78,7 @@ enum NotifyError {
     Core(#[from] Error),
 }
 
-/// Sends all notifications for the end of an event. `outcome` is that of the last attempt, if the
+/// Sends all notifications for a completed event. `outcome` is that of the last attempt, if the
 /// function was run. The outcome may be large and the destinations may be slow, so it is dropped
 /// before the records are sent.
 pub(super) async fn all(
@@ -180,7 +181,7 @@ fn held(
     Some((room?, record))
 }
 
-/// Sends the record. If the destination does not take the whole record, it is sent without its
+/// Sends the record. If the destination does not accept the full record, it is sent without its
 /// payloads.
 async fn to_destination(
     events: &Events,
@@ -206,14 +207,14 @@ async fn to_destination(
 }
 
 /// Returns the size above which the whole record is not even tried. A server may close the
-/// connection without an answer when a request is far too large.
+/// connection without a response when a request is far too large.
 fn record_max_bytes(arn: &str) -> usize {
     match service_of(arn) {
         Some("sns") => TOPIC_MAX_BYTES,
         Some("sqs" | "events") => MESSAGE_MAX_BYTES,
         // The record is an event of its own.
         Some("lambda") => ASYNC_REQUEST_MAX_BYTES,
-        // Buckets take records of any size.
+        // Buckets accept records of any size.
         _ => usize::MAX,
     }
 }
@@ -259,11 +260,11 @@ async fn send(
     Ok(())
 }
 
-/// Returns the trace that the event's function would have passed on.
+/// Returns the trace that the event's function would have propagated.
 fn chain(ending: &Ending<'_>) -> String {
     let mut trace_id = ending.event.entry.details.trace_id.clone();
-    // The step is counted even if the function did not run. So a chain of notifications comes to an
-    // end too.
+    // The step is counted even if the function did not run. So a chain of notifications terminates
+    // too.
     let counted = lineage::enter(&mut trace_id, ending.mark, true);
     debug_assert!(counted.is_ok(), "it may loop here");
     trace_id
@@ -324,8 +325,8 @@ async fn to_function(
     Ok(())
 }
 
-/// Stores the event. While the log is unavailable, the event that has ended cannot be settled
-/// either. So both wait for the log.
+/// Stores the event. While the log is unavailable, the completed event cannot be settled either. So
+/// both wait for the log.
 async fn append(log: &dyn EventLog, event: NewEvent) -> Result<(), Error> {
     for _ in 1..TRIES_AWAY {
         match log.append(event.clone()).await {
@@ -369,8 +370,8 @@ async fn to_dead_letters(
     Ok(events.services.send(sender, arn, &message).await?)
 }
 
-/// Returns the event as its function got it, in characters that queues and topics take. They also
-/// refuse a message without a body.
+/// Returns the event as its function received it, in characters that queues and topics accept. They
+/// also reject a message without a body.
 fn sent_body(payload: &Bytes) -> String {
     let payload = or_empty(payload.clone());
     sendable(&String::from_utf8_lossy(&payload)).into_owned()

@@ -1,5 +1,5 @@
-//! One run of a function without a waiting client, on the one invoke path. The run is for an event
-//! of the log or of an event source.
+//! One run of a function without a waiting client, on the shared invoke path. The run is for an
+//! event from the log or from an event source.
 
 use std::sync::Arc;
 
@@ -96,14 +96,13 @@ pub(crate) async fn run(
     }
 }
 
-/// Returns the end of the attempt for an error. The source for the retried errors: "throttling
-/// errors (429) and system errors (500-series)". In both cases the function did not decide the
-/// result.
+/// Classifies an error as an attempt result. The source for the retried errors: "throttling errors
+/// (429) and system errors (500-series)". In both cases the function did not determine the result.
 fn end_of(error: &InvokeError) -> AttemptEnd {
     match error {
         InvokeError::Throttled { .. } | InvokeError::Limited { .. } => AttemptEnd::Throttled,
-        // The function does not exist in this gateway's catalog, which may be behind. The next
-        // attempt asks a controller.
+        // The function does not exist in this gateway's catalog, which may be stale. The next
+        // attempt queries a controller.
         InvokeError::Deleted
         | InvokeError::WaitedTooLong
         | InvokeError::NoWorker

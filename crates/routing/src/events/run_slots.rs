@@ -1,5 +1,5 @@
 //! The run slots of leased events. An event of a function that is at its limit waits here until
-//! another event ends. The rule is in `hearth_core::events::adaptive_limit`.
+//! another event completes. The rule is in `hearth_core::events::adaptive_limit`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -14,7 +14,7 @@ use tokio::sync::Notify;
 
 /// The interval at which a waiting event checks for its run slot.
 const PROBE: Duration = Duration::from_millis(PROBE_MS);
-/// The maximum number of functions that are named to the log as full.
+/// The maximum number of functions that are reported to the log as full.
 const FULL_MAX: usize = 256;
 
 fn now(clock: &SharedClock) -> MonotonicMs {
@@ -32,20 +32,20 @@ struct State {
 #[derive(Debug, Default)]
 pub(crate) struct RunSlots(Mutex<State>);
 
-/// The run slot of an event. If a run slot is dropped after its begin, its result is unknown.
+/// The run slot of an event. If a run slot is dropped after it has started, its result is unknown.
 #[derive(Debug)]
 pub(crate) struct RunSlot {
     run_slots: Arc<RunSlots>,
     clock: SharedClock,
     function: FunctionKey,
     is_begun: bool,
-    /// Whether the run slot was passed on to other events while its own event still takes room.
+    /// Whether the run slot was released to other events while its own event still holds capacity.
     is_ended: bool,
 }
 
 impl RunSlot {
-    /// Ends the run slot with this result, or with an unknown result, and passes it on to other
-    /// events. The event takes room until the drop.
+    /// Ends the run slot with this result, or with an unknown result, and releases it to other
+    /// events. The event holds its capacity until drop.
     pub(super) fn end(&mut self, end: Option<AttemptEnd>) {
         if std::mem::take(&mut self.is_begun) {
             self.is_ended = true;
@@ -58,12 +58,12 @@ impl RunSlot {
         }
     }
 
-    /// Ends the run slot of an event that needs no notification of its end.
+    /// Ends the run slot of an event that needs no completion notification.
     pub(crate) fn over(mut self, end: AttemptEnd) {
         self.end(Some(end));
     }
 
-    /// Gives back the run slot because the function did not take the event. Other events may have
+    /// Releases the run slot because the function did not accept the event. Other events may have
     /// this run slot, and the event waits for another one. Without a run slot nothing changes.
     pub(crate) fn refused(&mut self, end: AttemptEnd) {
         if std::mem::take(&mut self.is_begun) {
@@ -73,7 +73,7 @@ impl RunSlot {
         }
     }
 
-    /// Waits until the run slot begins.
+    /// Waits until the run slot is granted.
     pub(crate) async fn wait(&mut self) {
         while !self.is_begun {
             let notify = {
@@ -103,8 +103,8 @@ impl Drop for RunSlot {
 }
 
 impl RunSlots {
-    /// Makes run slots with a first limit for each function, until it is known how many events the
-    /// function takes.
+    /// Creates run slots with an initial limit for each function, until it is known how many events
+    /// the function accepts.
     pub(crate) fn starting_with(first: u32) -> Self {
         Self(Mutex::new(State {
             limits: AdaptiveLimits::starting_with(first),
@@ -123,7 +123,7 @@ impl RunSlots {
         clock: &SharedClock,
     ) -> RunSlot {
         self.state().limits.arrive(function, now(clock));
-        // From here on the drop of `run_slot` undoes the arrival, even if this future is dropped.
+        // From here on dropping `run_slot` undoes the arrival, even if this future is dropped.
         let mut run_slot = RunSlot {
             run_slots: Arc::clone(self),
             clock: Arc::clone(clock),
@@ -160,7 +160,7 @@ impl RunSlots {
         self.state().limits.is_limited()
     }
 
-    /// Returns the functions of which no more events are wanted.
+    /// Returns the functions for which no more events should be leased.
     pub(super) fn full(&self, space: Space, now: MonotonicMs) -> BTreeSet<FunctionKey> {
         let mut state = self.state();
         state.limits.sweep(now);

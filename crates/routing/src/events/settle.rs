@@ -1,5 +1,5 @@
-//! Settlements of the events of one group. They go to the log in batches: while one batch is on its
-//! way, the next one gathers. This module also renews the leases of long attempts.
+//! Settlements of the events of one group. They go to the log in batches: while one batch is in
+//! flight, the next one accumulates. This module also renews the leases of long attempts.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -20,19 +20,19 @@ use super::log_time::LogTime;
 /// The maximum number of settlements in one request.
 const BATCH: usize = 256;
 /// The pause between renewals. After an outage the controllers wait for the next renewal before
-/// they let leases lapse (`controller/src/messages/grace.rs`).
+/// they let leases expire (`controller/src/messages/grace.rs`).
 const RENEW_EVERY: Duration = Duration::from_secs(10);
 /// The maximum number of tries to settle a batch. Each try takes as long as the log's deadline. An
-/// event that is not settled by then is run again when its lease ends.
+/// event that is not settled by then is run again when its lease expires.
 const TRIES: u32 = 6;
 /// The maximum number of tries while the log is unavailable, which take some hours. Meanwhile no
 /// other gateway gets these events, and their leases can be renewed when the log is back.
 pub(super) const TRIES_AWAY: u32 = 2_000;
-/// The safety margin at the end of a lease, in milliseconds. The log gave the lease a moment before
-/// this gateway received it.
+/// The safety margin at the end of a lease, in milliseconds. The log granted the lease a moment
+/// before this gateway received it.
 const SLACK_MS: u64 = 2_000;
 
-/// Returns the time until which a lease given or renewed at about `now` is surely held.
+/// Returns the time until which a lease granted or renewed at about `now` is definitely held.
 fn lease_end(now: MonotonicMs) -> MonotonicMs {
     let lease_ms = u64::try_from(LEASE.as_millis()).unwrap_or(u64::MAX);
     now.plus(lease_ms.saturating_sub(SLACK_MS))
@@ -42,13 +42,13 @@ fn lease_end(now: MonotonicMs) -> MonotonicMs {
 #[derive(Debug)]
 struct Held {
     epoch: u64,
-    /// The time until which this gateway surely has the lease.
+    /// The time until which this gateway definitely holds the lease.
     until: MonotonicMs,
-    /// The log's clock, which decides the end of the lease.
+    /// The log's clock, which determines when the lease expires.
     time: LogTime,
 }
 
-/// The leases of running or waiting attempts, by the number of the message.
+/// The leases of running or waiting attempts, by message number.
 #[derive(Debug, Default)]
 pub(super) struct Running(Mutex<HashMap<u64, Held>>);
 
@@ -57,7 +57,7 @@ impl Running {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Starts to renew a lease. The renewals end when the event is settled, or when the result is
+    /// Starts renewing a lease. The renewals stop when the event is settled, or when the result is
     /// dropped before that.
     pub(super) fn begin(
         self: &Arc<Self>,
@@ -86,7 +86,7 @@ impl Running {
         }
     }
 
-    /// Notes that the lease was renewed at `now` or later.
+    /// Records that the lease was renewed at `now` or later.
     fn renewed(&self, lease: &LeaseId, now: MonotonicMs) {
         if let Some(held) = self.leases().get_mut(&lease.number)
             && held.epoch == lease.epoch
@@ -111,7 +111,7 @@ impl Running {
     }
 }
 
-/// An attempt under way. If the attempt is cancelled without a settlement, its lease is no longer
+/// An attempt in progress. If the attempt is cancelled without a settlement, its lease is no longer
 /// renewed.
 #[derive(Debug)]
 pub(super) struct Attempting {
@@ -120,7 +120,8 @@ pub(super) struct Attempting {
 }
 
 impl Attempting {
-    /// Whether this gateway surely still has the event: no other gateway can have got it by now.
+    /// Whether this gateway definitely still holds the event: no other gateway can have leased it
+    /// by now.
     pub(super) fn is_held(&self, now: MonotonicMs) -> bool {
         let leases = self.running.leases();
         self.lease.as_ref().is_some_and(|lease| {
@@ -129,7 +130,7 @@ impl Attempting {
         })
     }
 
-    /// Notes that the settlement is on its way.
+    /// Records that the settlement has been submitted.
     pub(super) fn decided(mut self) {
         self.lease = None;
     }
@@ -261,7 +262,7 @@ pub(super) mod tests {
         }
     }
 
-    /// Settles an event that has ended while the log is unavailable.
+    /// Settles an event that has completed while the log is unavailable.
     async fn settled(log: &Arc<Away>, stop: &CancellationToken) {
         let change = Change {
             lease: LeaseId {
@@ -282,7 +283,7 @@ pub(super) mod tests {
         let (log, stop) = (Away::for_questions(100), CancellationToken::new());
         settled(&log, &stop).await;
         assert_eq!(log.left(), 0);
-        // A gateway that ends does not wait for the log.
+        // A gateway that is shutting down does not wait for the log.
         let log = Away::for_questions(100);
         stop.cancel();
         settled(&log, &stop).await;

@@ -1,7 +1,7 @@
 //! Requests to the leader for permits. Each version has at most one request at a time, however many
-//! invocations wait. A reached limit of a pool is remembered for a moment, so that a flood of
-//! throttled requests costs the controllers nothing. The answer to a refused invocation is decided
-//! elsewhere.
+//! invocations wait. The fact that a pool is at its limit is cached briefly, so that a flood of
+//! throttled requests costs the controllers nothing. The response to a rejected invocation is
+//! decided elsewhere.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -16,12 +16,12 @@ use pb::need_capacity_reply::Outcome as Said;
 use super::queue::Need;
 use crate::controllers::Controllers;
 
-/// The time for which the answer "the limit is reached" is remembered.
+/// How long a "limit reached" response is cached.
 pub(super) const REFUSAL_TTL_MS: u64 = 100;
-/// The number of remembered refusals at which the expired ones are removed.
+/// The number of cached rejections at which the expired ones are removed.
 const POOLS_MAX: usize = 4_096;
 
-/// The leader's answer.
+/// The leader's response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Outcome {
     /// The workers that have permits now.
@@ -32,7 +32,7 @@ pub(crate) enum Outcome {
     NoWorker,
     /// The function does not exist.
     NotFound,
-    /// No leader could be asked.
+    /// No leader could be reached.
     Unreachable,
 }
 
@@ -41,8 +41,8 @@ type Asking = Shared<BoxFuture<'static, Outcome>>;
 /// A pool, with the ARN of the capacity provider if only that provider's workers are useful.
 type Place = (PoolKey, Option<String>);
 
-/// The data on which the leader's answer depends: whether the function exists, and whether a worker
-/// has the memory.
+/// The data on which the leader's response depends: whether the function exists, and whether a
+/// worker has the memory.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Question {
     /// The version, without the tenant.
@@ -59,15 +59,15 @@ struct Refusal {
 
 #[derive(Debug, Default)]
 struct Asked {
-    /// The questions under way, at most one for each queue with waiting invocations.
+    /// The queries in flight, at most one for each queue with waiting invocations.
     questions: HashMap<Question, Asking>,
-    /// The reached limits, whichever function asked.
+    /// The limits known to be reached, regardless of which function asked.
     refused: HashMap<Place, Refusal>,
 }
 
 impl Asked {
-    /// Returns the question under way, and starts one if there is none. Returns the reason of the
-    /// refusal if the limit is known to be reached.
+    /// Returns the query in flight, and starts one if there is none. Returns the rejection reason
+    /// if the limit is known to be reached.
     fn join(
         &mut self,
         question: &Question,
@@ -83,7 +83,7 @@ impl Asked {
         Ok(asking.or_insert_with(begin).clone())
     }
 
-    /// Takes the leader's answer. Only the first of the requests that share a question has an
+    /// Applies the leader's response. Only the first of the requests that share a query has an
     /// effect.
     fn on_answer(
         &mut self,
@@ -108,7 +108,7 @@ impl Asked {
     }
 }
 
-/// The client for permits at the leader.
+/// The client that requests permits from the leader.
 #[derive(Debug)]
 pub(crate) struct Capacity {
     controllers: Arc<Controllers>,
@@ -149,8 +149,8 @@ impl Capacity {
             Err(reason) => return Outcome::AtLimit { reason },
         };
         let outcome = asking.clone().await;
-        // The time of the answer counts, not that of the question. So a slow leader's answer is
-        // remembered for as long as a fast one's.
+        // Uses the time of the response, not of the query, so a slow leader's response is cached as
+        // long as a fast one's.
         let now = self.now();
         self.asked().on_answer(question, &asking, &outcome, now);
         outcome
@@ -285,7 +285,7 @@ mod tests {
         let first = question("f", 128);
         let asking = slow.boxed().shared();
         capacity.asked().questions.insert(first.clone(), asking);
-        // There is no controller, so a further question to the leader would fail.
+        // There is no controller, so a further query to the leader would fail.
         for question in [first, question("g", 128)] {
             let need = Need {
                 pool: Arc::new(question.place.0.clone()),

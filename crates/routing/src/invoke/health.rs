@@ -1,5 +1,5 @@
-//! Worker health: this module finds workers that do not keep up, by the delay of their answers, and
-//! recalls the invocations that they have not begun. The rules are in `core::worker_health`.
+//! Worker health: this module finds workers that do not keep up, by their response latency, and
+//! recalls the invocations that they have not started. The rules are in `core::worker_health`.
 //! `crate::rules::choice` decides what the health means for an invocation.
 
 use std::collections::HashMap;
@@ -17,13 +17,13 @@ use super::worker::Worker;
 
 /// The interval between checks of all workers.
 const EVERY: Duration = Duration::from_millis(50);
-/// The delay of a check that shows that this gateway itself was stopped or starved, in
-/// milliseconds. Then the answers of workers wait in the gateway's own queues. It judges no worker
-/// until it has read them.
+/// A check delayed by this many milliseconds shows that this gateway itself was paused or starved.
+/// Worker responses are then waiting in the gateway's own queues, so it evaluates no worker until
+/// it has read them.
 const OWN_HICCUP_MS: u64 = 150;
 
 impl Invoker {
-    /// Checks the health of the workers until the gateway ends.
+    /// Checks the health of the workers until the gateway shuts down.
     pub(crate) async fn watch_health(self: Arc<Self>, token: CancellationToken) {
         let mut tick = tokio::time::interval(EVERY);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);

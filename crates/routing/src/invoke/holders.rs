@@ -1,5 +1,5 @@
 //! The workers that hold permits of each pool, so that a queue need not search all workers. The
-//! data are hints from the workers' reports and the leader's answers. `tables` has the number of
+//! data are hints from the workers' reports and the leader's responses. `tables` has the number of
 //! permits of each worker.
 
 use std::collections::{BTreeMap, HashMap};
@@ -11,7 +11,7 @@ use hearth_core::versions::Pools;
 use super::worker::Worker;
 
 /// The maximum number of permit holders, and of other workers, that a queue considers at a time. A
-/// cold start needs far fewer to find a good place. Each time others are considered.
+/// cold start needs far fewer to find a good worker. A different subset is considered each time.
 const HOLDERS_LOOKED_AT: usize = 48;
 const OTHERS_LOOKED_AT: usize = 24;
 
@@ -28,14 +28,14 @@ impl Holders {
         self.pools.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Notes that a worker now holds permits of a pool.
+    /// Records that a worker now holds permits of a pool.
     pub(crate) fn on_gained(&self, pool: &PoolKey, worker: &Arc<Worker>) {
         let mut pools = self.pools();
         let holders = pools.entry(pool.clone()).or_default();
         holders.insert(worker.id, Arc::clone(worker));
     }
 
-    /// Notes that a worker no longer holds permits of these pools.
+    /// Records that a worker no longer holds permits of these pools.
     pub(crate) fn on_lost(&self, lost: impl IntoIterator<Item = PoolKey>, worker: &Worker) {
         let mut pools = self.pools();
         for pool in lost {
@@ -67,7 +67,8 @@ impl Holders {
     }
 
     /// Returns the workers to consider for an invocation that draws from `pools`: some that hold
-    /// permits, and some of all workers. Few workers are all returned. `turn` says where to begin.
+    /// permits, and some of all workers. If there are few workers, all are returned. `turn` says
+    /// where to start.
     pub(crate) fn nearby(&self, pools: &Pools, all: &[Arc<Worker>], turn: u64) -> Vec<Arc<Worker>> {
         let mut nearby = Vec::new();
         if all.len() > HOLDERS_LOOKED_AT + OTHERS_LOOKED_AT {

@@ -1,4 +1,4 @@
-//! The one path on which each invocation runs. AWS's API, gRPC and all later interfaces call
+//! The single path that every invocation takes. AWS's API, gRPC and all later interfaces call
 //! [`Invoker::invoke`]. The path uses neither Raft nor a disk. It asks no controller while permits
 //! and sandboxes are available, and takes no lock that all functions share.
 //!
@@ -9,7 +9,7 @@
 //! - `holders`: the workers that hold permits of each pool;
 //! - `capacity`: requests to the leader for permits;
 //! - `quota`: rates of requests and of new sandboxes;
-//! - `queue_task`: the task that looks after a queue while invocations wait in it.
+//! - `queue_task`: the task that manages a queue while invocations wait in it.
 
 mod capacity;
 mod health;
@@ -54,17 +54,17 @@ pub(crate) use quota::Quotas;
 use worker::{Reply, Sending, Worker};
 pub(crate) use workers::WorkerAddress;
 
-/// The age of the last sign of life from which on a worker gets no invocations. The keep-alive
-/// keeps connected workers fresh.
+/// A worker gets no invocations once its last sign of life is this old. The keep-alive keeps
+/// connected workers fresh.
 const STALE_AFTER_MS: u64 = 30_000;
 
-/// The time for the platform in addition to a function's own timeout, before an invocation is given
-/// up. It covers the init phase, which may run inside the invocation after a reset, and the
+/// The platform's time allowance in addition to a function's own timeout, before an invocation is
+/// abandoned. It covers the init phase, which may run inside the invocation after a reset, and the
 /// transfer in both directions.
 const ALLOWANCE_MS: u64 = INIT_TIMEOUT_MS + 5_000;
 
 /// The maximum number of times that a waiting invocation follows its function to a newer version.
-/// This limit is Hearth's own. It ends an endless loop, and no normal wait reaches it.
+/// This limit is Hearth's own. It prevents an infinite loop, and no normal wait reaches it.
 const MOVES_MAX: u32 = 100;
 
 /// One invocation.
@@ -80,7 +80,7 @@ pub struct InvokeCall {
     pub payload: Bytes,
     /// Context that the client sent, in Base64, or empty.
     pub client_context: String,
-    /// Whether the response includes the end of the log.
+    /// Whether the response includes the log tail.
     pub log_tail: bool,
     /// ARN with the requested qualifier.
     pub invoked_arn: String,
@@ -96,11 +96,11 @@ pub struct InvokeCall {
 /// The outcome of an invocation that ran.
 #[derive(Clone, Debug)]
 pub struct InvokeOutcome {
-    /// The response, or the error that the function gave.
+    /// The response, or the error that the function returned.
     pub payload: Bytes,
     /// `Unhandled`, or empty when the function succeeded.
     pub function_error: String,
-    /// The end of the log, if it was requested.
+    /// The log tail, if it was requested.
     pub log_tail: Bytes,
     /// The version that ran.
     pub executed_version: Version,
@@ -110,7 +110,7 @@ pub struct InvokeOutcome {
 /// not run.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InvokeError {
-    /// The leader's refusal, with AWS's reason.
+    /// The leader's rejection, with AWS's reason.
     #[error("throttled: {reason}")]
     Throttled { reason: String },
     /// The request exceeds a rate, or too many invocations wait already. The fields have AWS's
@@ -123,13 +123,13 @@ pub enum InvokeError {
     /// No sandbox was available in time.
     #[error("no sandbox was free in time")]
     WaitedTooLong,
-    /// All workers that could take the invocation refused.
+    /// All workers that could take the invocation rejected it.
     #[error("no worker could take the invocation")]
     NoWorker,
-    /// No worker can run the version. The text says what to do.
+    /// No worker can run the version. The message says what to do.
     #[error("no worker can run the function: {0}")]
     NotRunnable(String),
-    /// No worker belongs to the version's capacity provider. The text says what to do.
+    /// No worker belongs to the version's capacity provider. The message says what to do.
     #[error("{0}")]
     NoProvider(String),
     /// The function does not exist any more.
@@ -142,7 +142,7 @@ pub enum InvokeError {
     /// The worker or its connection was lost. The function may have run.
     #[error("the worker was lost")]
     Lost,
-    /// No answer arrived within the function's timeout and the platform's allowance. The function
+    /// No response arrived within the function's timeout and the platform's allowance. The function
     /// may have run.
     #[error("no answer in time")]
     NoAnswer,
@@ -157,7 +157,7 @@ pub struct Invoker {
     queues: Sharded<VersionKey, Arc<VersionQueue>>,
     workers: ArcSwap<Vec<Arc<Worker>>>,
     holders: Holders,
-    /// The tokens that end the stream task of each worker.
+    /// The tokens that cancel the stream task of each worker.
     streams: Mutex<HashMap<NodeId, tokio_util::sync::CancellationToken>>,
     /// The queues with waiting invocations. An invocation that finds a sandbox at once does not use
     /// this table.
@@ -168,7 +168,7 @@ pub struct Invoker {
     durable: Durable,
 }
 
-/// The parts of an invoker.
+/// The dependencies of an invoker.
 #[derive(Debug)]
 pub(crate) struct InvokerParts {
     pub(crate) node_id: NodeId,
@@ -219,21 +219,21 @@ impl Invoker {
         }
     }
 
-    /// Returns the service that carries out durable executions.
+    /// Returns the service that runs durable executions.
     ///
     /// # Errors
-    /// The service does not run yet.
+    /// The service is not running yet.
     pub fn durable(&self) -> hearth_core::error::Result<Arc<dyn DurableExecutions>> {
         self.durable.get()
     }
 
-    /// Sets or removes the service that carries out durable executions.
+    /// Sets or removes the service that runs durable executions.
     pub fn set_durable(&self, executions: Option<Arc<dyn DurableExecutions>>) {
         self.durable.set(executions);
     }
 
-    /// Runs an invocation. The drop of the future cancels the invocation. An invocation of a
-    /// durable function is a durable execution.
+    /// Runs an invocation. Dropping the future cancels the invocation. An invocation of a durable
+    /// function is a durable execution.
     pub async fn invoke(self: &Arc<Self>, call: InvokeCall) -> Result<InvokeOutcome, InvokeError> {
         match call.entry.durable {
             None => self.invoke_once(call).await,
@@ -414,7 +414,7 @@ impl Invoker {
     }
 }
 
-/// Returns the event that a function gets. AWS passes an empty payload on as an empty object.
+/// Returns the event that a function gets. AWS delivers an empty payload as an empty object.
 pub fn or_empty(payload: Bytes) -> Bytes {
     if payload.is_empty() {
         return Bytes::from_static(b"{}");

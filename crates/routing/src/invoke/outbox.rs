@@ -1,4 +1,4 @@
-//! The frames on their way to one worker. Payloads are split here. Each round sends one piece of at
+//! The outgoing frames for one worker. Payloads are split here. Each round sends one chunk of at
 //! most 64 KiB for each invocation, so that a large event does not delay small ones.
 
 use std::collections::VecDeque;
@@ -46,7 +46,7 @@ impl Item {
 pub(crate) enum Withdrawn {
     /// The whole invocation: the worker will never see it.
     Whole,
-    /// The end of the event: the worker cannot begin the invocation.
+    /// The end of the event: the worker cannot start the invocation.
     Rest,
     /// Nothing: the whole invocation was sent.
     Nothing,
@@ -134,12 +134,13 @@ impl Outbox {
 
     /// Tells the worker that no client waits for an invocation any more.
     pub(crate) fn cancel(&self, id: u64) {
-        // A worker that takes no frames will soon be given up, with everything on its stream.
+        // A worker that accepts no frames will soon be dropped, along with everything on its
+        // stream.
         let _ = self.push(Frame::Cancel(Cancel { id }));
     }
 
-    /// Returns the next frame, `Pending` when there is none now, or `None` when this stream is
-    /// over.
+    /// Returns the next frame, `Pending` when there is none now, or `None` when this stream has
+    /// ended.
     fn next(&self, life: u64) -> Poll<Option<GatewayFrame>> {
         let mut state = self.state();
         if state.life != life {
@@ -155,7 +156,7 @@ impl Outbox {
     }
 }
 
-/// Returns the `Invoke` frame with the first piece of the event. The rest goes to the end of the
+/// Returns the `Invoke` frame with the first chunk of the event. The rest goes to the end of the
 /// queue.
 fn cut_invoke(mut invoke: Invoke, items: &mut VecDeque<Item>) -> Frame {
     let rest = invoke

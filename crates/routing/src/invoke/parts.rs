@@ -1,6 +1,6 @@
 //! The parts of a streamed response between a worker's stream and the client. A client that reads
-//! slowly slows down its own function: the worker may send only as many more bytes as were passed
-//! on.
+//! slowly slows down its own function: the worker may send only as many more bytes as were
+//! forwarded.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -14,15 +14,15 @@ use hearth_proto::internal::v1::{self as pb, Credit, gateway_frame::Frame};
 use super::outbox::Outbox;
 
 /// The maximum number of bytes of one response between the function and the client. This limit is
-/// Hearth's own. It is some frames long, so that neither side waits for the other on a data-centre
-/// network.
+/// Hearth's own. It is several frames long, so that neither side waits for the other on a
+/// data-centre network.
 pub(crate) const WINDOW_BYTES: u32 = 1 << 20;
 
 /// One part of a response.
 #[derive(Debug)]
 struct Part {
     payload: Bytes,
-    /// The payloads of later parts that are passed on together with this one.
+    /// The payloads of later parts that are forwarded together with this one.
     more: Vec<u8>,
     /// The outbox of the worker that sent the part, followed by the invocation's number there.
     outbox: Arc<Outbox>,
@@ -66,19 +66,19 @@ impl Shared {
     }
 }
 
-/// The side of the channel that takes the parts of one response.
+/// The sending side of the channel for one response's parts.
 #[derive(Clone, Debug)]
 pub struct Sink(Arc<Shared>);
 
-/// The side of the channel that gives the parts to the client.
+/// The receiving side of the channel, which delivers the parts to the client.
 #[derive(Debug)]
 pub struct Source {
     shared: Arc<Shared>,
-    /// The number of bytes that were passed on but not yet reported to the worker.
+    /// The number of bytes that were forwarded but not yet reported to the worker.
     owed: u32,
 }
 
-/// Makes a channel for the parts of one response. It holds at most a window.
+/// Creates a channel for the parts of one response. It holds at most a window.
 pub fn channel() -> (Sink, Source) {
     let shared = Arc::new(Shared::default());
     let sink = Sink(Arc::clone(&shared));
@@ -86,7 +86,7 @@ pub fn channel() -> (Sink, Source) {
 }
 
 impl Sink {
-    /// Takes a part. Returns `false` when the worker sent more than it may.
+    /// Queues a part. Returns `false` when the worker sent more than it may.
     pub(super) fn push(&self, part: pb::Part, outbox: &Arc<Outbox>) -> bool {
         let pb::Part {
             id,
@@ -148,7 +148,7 @@ impl Source {
             id: part.id,
             bytes: self.owed,
         };
-        // If the worker takes no frame now, a later part reports these bytes too.
+        // If the worker accepts no frame now, a later part reports these bytes too.
         if part.outbox.push(Frame::Credit(credit)).is_ok() {
             self.owed = 0;
         }

@@ -1,6 +1,6 @@
-//! The task that looks after a queue while invocations wait in it. It asks workers for sandboxes
-//! and the leader for permits, and ends invocations that have waited too long. `queue` decides what
-//! to ask for. The task ends when no invocation waits.
+//! The task that manages a queue while invocations wait in it. It asks workers for sandboxes and
+//! the leader for permits, and fails invocations that have waited too long. `queue` decides what to
+//! ask for. The task exits when no invocation waits.
 
 use std::collections::HashMap;
 use std::sync::atomic::Ordering;
@@ -18,21 +18,21 @@ use crate::rules::queue::look_again_ms;
 /// The maximum number of queues that a change on a worker wakes.
 const WOKEN_MAX: usize = 16;
 /// The minimum time between two such wake-ups, however many workers report, in milliseconds. With
-/// so few queues, each queue also looks by itself every 20 ms. So a change between two wake-ups
-/// waits no longer than that.
+/// so few queues, each queue also polls every 20 ms. So a change between two wake-ups waits no
+/// longer than that.
 const WAKE_EVERY_MS: u64 = 5;
 
-/// The pause before the leader is asked again. After a grant, the worker's report is on its way.
-/// Without a worker or a leader, something must change first. After a refusal there is no pause,
-/// because `capacity` remembers the refusal.
+/// The pause before the leader is asked again. After a grant, the worker's report is in flight.
+/// Without a worker or a leader, something must change first. After a rejection there is no pause,
+/// because `capacity` caches the rejection.
 const AFTER_GRANT: Duration = Duration::from_millis(20);
 const AFTER_NOTHING: Duration = Duration::from_millis(200);
 
-/// The time limit for a controller's answer about the state of a function.
+/// The time limit for a controller's response about the state of a function.
 const REFRESH_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Invoker {
-    /// Starts the task for a queue. `traceparent` is that of the invocation that began to wait.
+    /// Starts the task for a queue. `traceparent` is that of the invocation that started waiting.
     pub(super) fn start_queue_task(
         self: &Arc<Self>,
         queue: Arc<VersionQueue>,
@@ -60,7 +60,7 @@ impl Invoker {
             let is_serving = serving.is_some_and(|entry| entry.key == *queue.key.without_tenant());
             // No sandboxes are started for a version that does not serve any more: its waiting
             // invocations follow the function. Invocations also leave a queue that reports do not
-            // reach. This check comes before the plan, because the plan reserves room for the
+            // reach. This check comes before the plan, because the plan reserves capacity for the
             // sandboxes that it requests.
             if !is_serving || !self.is_found(queue) {
                 queue.refuse_all(|| InvokeError::Superseded);
@@ -114,8 +114,8 @@ impl Invoker {
             });
     }
 
-    /// Asks the leader and passes the answer to the queue. Returns the pause before the next
-    /// question.
+    /// Asks the leader and passes the response to the queue. Returns the pause before the next
+    /// request.
     async fn obtain(&self, queue: &VersionQueue, need: Need) -> Option<Duration> {
         let pool = Arc::clone(&need.pool);
         let asking = self
@@ -142,14 +142,14 @@ impl Invoker {
             Outcome::AtLimit { reason } => {
                 let holders = self.holders.of(&queue.pools());
                 queue.throttle(&holders, &reason, self.now());
-                // Permits seem to be free for the invocations that stay. The answer is remembered
-                // for a while, so a new question would get the same answer at once, in an endless
+                // Permits seem to be free for the invocations that stay. The response is cached for
+                // a while, so a new request would get the same response at once, in an endless
                 // loop.
                 (queue.waiting() > 0).then_some(AFTER_NOTHING)
             }
             // This can change: permits become free, a leader is elected, or a worker joins. The
             // catalog, which is read next, decides whether the function still exists, because the
-            // controller that answered may be behind.
+            // controller that responded may be behind.
             Outcome::NoWorker | Outcome::NotFound | Outcome::Unreachable => Some(AFTER_NOTHING),
         }
     }
@@ -163,14 +163,14 @@ impl Invoker {
         self.parts
             .shutdown
             .spawn("function asked for anew", async move {
-                // Without an answer, the next question follows while invocations wait.
+                // If there is no response, the query is repeated as long as invocations wait.
                 let _ = tokio::time::timeout(REFRESH_TIMEOUT, lookups.refresh(&function)).await;
             });
     }
 
     /// Wakes the queues after a change on a worker, because the change may help waiting
     /// invocations. If many queues have waiting invocations, none is woken: each report would wake
-    /// them all, and they look by themselves soon enough.
+    /// them all, and they poll soon enough.
     pub(super) fn wake_waiting(&self) {
         let (now, woken_at) = (self.now(), self.woken_at.load(Ordering::Relaxed));
         if now.since(MonotonicMs(woken_at)) < WAKE_EVERY_MS {

@@ -1,8 +1,8 @@
 //! Rate limits for the requests of a pool and for the new sandboxes of a function. Each gateway
 //! enforces the whole limit. It counts its own requests at once, and those of other gateways from
 //! the workers' reports. No gateway asks another one, and none holds a share of a limit.
-//! docs/internals/adr/0010 says how exact that is. The rules are in `crate::rules::rate`. The permits of the
-//! workers limit the number of invocations in flight, not this module.
+//! docs/internals/adr/0010 says how exact that is. The rules are in `crate::rules::rate`. The
+//! permits of the workers limit the number of invocations in flight, not this module.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering::Relaxed};
@@ -26,7 +26,7 @@ fn nanos(now: MonotonicMs) -> Nanos {
     now.0.saturating_mul(NANOS_PER_MS)
 }
 
-/// Returns the wait for a client in seconds, at least one.
+/// Returns the client's retry delay in seconds, at least one.
 fn seconds(wait: Nanos) -> u32 {
     u32::try_from(wait.div_ceil(1_000 * NANOS_PER_MS))
         .unwrap_or(u32::MAX)
@@ -87,10 +87,10 @@ pub(crate) struct PoolQuota {
     /// The available concurrency: the reserved one, or that of the account.
     units: AtomicU32,
     requests: Meter,
-    /// The time until which the leader's answer "the limit is reached" is taken as true.
+    /// The time until which the leader's response "the limit is reached" is assumed to hold.
     refused_until: AtomicU64,
-    /// The number of permits that were free and not needed at the time of that answer, minus those
-    /// for newly waiting invocations.
+    /// The number of permits that were free and not needed at the time of that response, minus
+    /// those for newly waiting invocations.
     spare: AtomicU32,
 }
 
@@ -144,11 +144,10 @@ impl PoolQuota {
         }
     }
 
-    /// Counts a request, or refuses it.
+    /// Counts a request, or rejects it.
     pub(crate) fn admit(&self, now: MonotonicMs) -> Result<(), InvokeError> {
         if self.units.load(Relaxed) == 0 {
-            // "Reserve 0 to stop a function": the request is refused without a question to the
-            // leader.
+            // "Reserve 0 to stop a function": the request is rejected without asking the leader.
             let reason = self.concurrency_reason().to_owned();
             return Err(InvokeError::Throttled { reason });
         }
@@ -160,22 +159,22 @@ impl PoolQuota {
             })
     }
 
-    /// Gives back the unit of a request that did not run. So a flood of requests that meets another
+    /// Refunds the unit of a request that did not run. So a flood of requests that hits another
     /// limit gets the error of that limit.
     pub(crate) fn refund(&self) {
         self.requests
             .update(|rate, full_at| rate.refund(full_at, 1));
     }
 
-    /// Remembers the leader's refusal for a moment, so that a flood of throttled requests costs
-    /// nothing. `spare` is the number of free permits that no invocation needs.
+    /// Briefly caches the leader's rejection, so that a flood of throttled requests costs nothing.
+    /// `spare` is the number of free permits that no invocation needs.
     pub(crate) fn on_refused(&self, spare: u32, now: MonotonicMs) {
         self.spare.store(spare, Relaxed);
         self.refused_until
             .store(now.plus(REFUSAL_TTL_MS).0, Relaxed);
     }
 
-    /// Whether the leader said a moment ago that the limit is reached.
+    /// Whether the leader just reported that the limit is reached.
     pub(crate) fn is_refused(&self, now: MonotonicMs) -> bool {
         now.0 < self.refused_until.load(Relaxed)
     }
@@ -210,7 +209,7 @@ impl ScaleOut {
         self.0.charge(1, now);
     }
 
-    /// Gives back the units of requested sandboxes that were not begun.
+    /// Refunds the units of requested sandboxes that were not started.
     pub(crate) fn on_not_begun(&self, n: u32) {
         if n > 0 {
             self.0
@@ -258,7 +257,7 @@ impl Quotas {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns the terms of a function's version as the catalog has it now. `memory_mib` is the
+    /// Returns the settings of a function's version as the catalog has it now. `memory_mib` is the
     /// memory of a sandbox.
     pub(crate) fn terms(&self, function: &Function, version: Version, memory_mib: u32) -> Terms {
         let mut known = self.known();
@@ -285,7 +284,7 @@ impl Quotas {
         }
     }
 
-    /// Takes the operator's limits from a controller.
+    /// Applies the operator's limits from a controller.
     pub(crate) fn set_limits(&self, reported: &pb::AccountLimits) {
         let mut known = self.known();
         let limits = Limits {

@@ -1,5 +1,5 @@
 //! The task that keeps one Exchange stream to a worker open. It connects, reads the worker's frames
-//! into the tables, and connects again after a loss. The HTTP/2 keep-alive finds a dead peer.
+//! into the tables, and reconnects after a disconnect. The HTTP/2 keep-alive detects a dead peer.
 //! `outbox` has the frames to send. `queue` and `worker` handle the meaning of the frames for
 //! waiting invocations.
 
@@ -29,7 +29,7 @@ use crate::channel::MESSAGE_MAX_BYTES;
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
 const BACKOFF_MAX: Duration = Duration::from_secs(2);
 
-/// Keeps the stream open until the worker is removed or the gateway ends.
+/// Keeps the stream open until the worker is removed or the gateway shuts down.
 pub(super) async fn run(invoker: Arc<Invoker>, worker: Arc<Worker>, token: CancellationToken) {
     let mut backoff = BACKOFF_MIN;
     // The time without a stream is counted from here on.
@@ -46,7 +46,7 @@ pub(super) async fn run(invoker: Arc<Invoker>, worker: Arc<Worker>, token: Cance
         }
         lost(&invoker, &worker);
         if !worker.tables.is_listed() && !token.is_cancelled() {
-            // This call also drops the token. This task has ended by itself.
+            // This call also drops the token. This task has exited on its own.
             invoker.remove_worker(worker.id);
             return;
         }
@@ -127,14 +127,14 @@ fn on_frame(
 
 fn on_heartbeat(invoker: &Invoker, worker: &Worker, sent_at_ms: u64) {
     let interval = HeartbeatInterval::of_workers(invoker.workers.load().len());
-    // The heartbeat's answer is noted before it can reach the worker. So the worker's lease is
+    // The heartbeat response is recorded before it can reach the worker. So the worker's lease is
     // never longer than this gateway assumes.
     worker.answers().on_heartbeat(interval, invoker.now());
     let answer = Frame::HeartbeatAnswer(pb::HeartbeatAnswer {
         sent_at_ms,
         interval_ms: interval.interval_ms,
     });
-    // A worker that takes no frames gets no lease either.
+    // A worker that accepts no frames gets no lease either.
     let _ = worker.outbox.push(answer);
 }
 

@@ -15,7 +15,7 @@ use crate::rules::placement::Room;
 use crate::rules::rate::Others;
 
 /// The time without a stream after which a worker counts as unreachable, in milliseconds. The time
-/// is not zero: a gateway that has just started would have permits taken away from warm sandboxes.
+/// is not zero: a gateway that has just started would have permits revoked from warm sandboxes.
 const OUT_OF_REACH_AFTER_MS: u64 = 1_000;
 
 /// A worker's share of a pool.
@@ -23,9 +23,9 @@ const OUT_OF_REACH_AFTER_MS: u64 = 1_000;
 pub(crate) struct PoolSlot {
     ceiling: AtomicU32,
     in_flight: AtomicU32,
-    /// Whether the worker said that it has no permit left, and has not reported since.
+    /// Whether the worker reported that it has no permit left, and has not reported since.
     exhausted: AtomicBool,
-    /// The number of this gateway's invocations that the worker took or may have taken.
+    /// The number of this gateway's invocations that the worker accepted or may have accepted.
     own: AtomicU64,
     others: Mutex<Others>,
 }
@@ -44,13 +44,13 @@ impl PoolSlot {
     }
 
     /// Whether a permit may be free although the tables show none. The tables may be one report
-    /// behind, and the worker decides. After a refusal the worker is not asked again until its next
-    /// report.
+    /// behind, and the worker decides. After a rejection the worker is not asked again until its
+    /// next report.
     pub(crate) fn may_be_free(&self) -> bool {
         self.ceiling.load(Relaxed) > 0 && !self.exhausted.load(Relaxed)
     }
 
-    /// Whether the worker refused for lack of a permit since its last report.
+    /// Whether the worker rejected an invocation for lack of a permit since its last report.
     pub(crate) fn is_exhausted(&self) -> bool {
         self.exhausted.load(Relaxed)
     }
@@ -61,14 +61,14 @@ impl PoolSlot {
         self.own.fetch_add(1, Relaxed);
     }
 
-    /// Notes that the worker did not admit an invocation that was sent.
+    /// Records that the worker did not admit an invocation that was sent.
     pub(crate) fn on_not_admitted(&self) {
         let _ = self
             .own
             .fetch_update(Relaxed, Relaxed, |n| n.checked_sub(1));
     }
 
-    /// Takes the number of invocations that the worker has admitted in all. Returns how many new
+    /// Applies the total number of invocations that the worker has admitted. Returns how many new
     /// ones came from other gateways.
     pub(crate) fn on_admitted(&self, admitted: u64) -> u64 {
         let own = self.own.load(Relaxed);
@@ -76,12 +76,12 @@ impl PoolSlot {
         others.on_report(admitted, own)
     }
 
-    /// Notes that an invocation ended or was refused.
+    /// Records that an invocation completed or was rejected.
     pub(crate) fn on_ended(&self) {
         decrement(&self.in_flight);
     }
 
-    /// Notes that the worker has no permit left, or may use none.
+    /// Records that the worker has no permit left, or may use none.
     pub(crate) fn on_exhausted(&self) {
         self.exhausted.store(true, Relaxed);
         self.in_flight
@@ -97,15 +97,15 @@ pub(crate) struct Tables {
     /// The time since which there is no stream to the worker, in milliseconds of this gateway's
     /// clock. 0 while there is a stream.
     lost_at: AtomicU64,
-    /// Whether the worker says that it drains.
+    /// Whether the worker reports that it is draining.
     draining: AtomicBool,
-    /// Whether the catalog says that the worker drains.
+    /// Whether the catalog says that the worker is draining.
     draining_by_word: AtomicBool,
-    /// Whether the worker says that its disk stalls.
+    /// Whether the worker reports that its disk stalls.
     disk_stalls: AtomicBool,
     /// The number of the worker's CPUs while they have no idle time, or else 0.
     saturated_cpus: AtomicU32,
-    /// Whether the catalog no longer names the worker.
+    /// Whether the catalog no longer lists the worker.
     unlisted: AtomicBool,
     /// The worker's health, see [`Tables::health`].
     health: AtomicU8,
@@ -119,7 +119,7 @@ pub(crate) struct Tables {
 #[derive(Debug, Default)]
 struct MemoryMib {
     free: AtomicU64,
-    /// The memory of idle sandboxes, which can be removed for others.
+    /// The memory of idle sandboxes, which can be evicted for others.
     idle: AtomicU64,
 }
 
@@ -132,7 +132,7 @@ struct InFlight {
     own: AtomicU32,
 }
 
-/// The pools of which a worker has gained or lost permits.
+/// The pools in which a worker has gained or lost permits.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Moved {
     pub(crate) gained: Vec<PoolKey>,
@@ -152,7 +152,7 @@ pub(crate) struct Report {
 }
 
 impl Tables {
-    /// Takes a report. Returns the pools of which the worker gained its first permits or lost its
+    /// Applies a report. Returns the pools in which the worker gained its first permits or lost its
     /// last ones.
     pub(crate) fn on_report(&self, report: Report) -> Moved {
         self.memory.free.store(report.free_memory_mib, Relaxed);
@@ -201,8 +201,8 @@ impl Tables {
         moved
     }
 
-    /// Notes whether the worker is connected. The loss of the connection clears the known permits.
-    /// Returns the pools of these permits.
+    /// Records whether the worker is connected. The loss of the connection clears the known
+    /// permits. Returns the pools of these permits.
     pub(crate) fn set_connected(&self, connected: bool, now: MonotonicMs) -> Vec<PoolKey> {
         self.connected.store(connected, Relaxed);
         let lost_at = match self.lost_at.load(Relaxed) {
@@ -223,17 +223,17 @@ impl Tables {
         lost
     }
 
-    /// Notes whether the catalog says that the worker drains.
+    /// Records whether the catalog says that the worker is draining.
     pub(crate) fn set_draining(&self, draining: bool) {
         self.draining_by_word.store(draining, Relaxed);
     }
 
-    /// Notes whether the worker's disk stalls.
+    /// Records whether the worker's disk stalls.
     pub(crate) fn set_disk_stalls(&self, stalls: bool) {
         self.disk_stalls.store(stalls, Relaxed);
     }
 
-    /// Notes the number of the worker's CPUs while they are saturated, or else 0.
+    /// Records the number of the worker's CPUs while they are saturated, or else 0.
     pub(crate) fn set_saturated_cpus(&self, count: u32) {
         self.saturated_cpus.store(count, Relaxed);
     }
@@ -243,12 +243,12 @@ impl Tables {
         self.saturated_cpus.load(Relaxed)
     }
 
-    /// Notes whether the catalog names the worker.
+    /// Records whether the catalog lists the worker.
     pub(crate) fn set_listed(&self, listed: bool) {
         self.unlisted.store(!listed, Relaxed);
     }
 
-    /// Whether the catalog names the worker.
+    /// Whether the catalog lists the worker.
     pub(crate) fn is_listed(&self) -> bool {
         !self.unlisted.load(Relaxed)
     }
@@ -293,13 +293,13 @@ impl Tables {
         self.in_flight.own.fetch_add(1, Relaxed);
     }
 
-    /// Notes that an invocation ended, was refused or was given up.
+    /// Records that an invocation completed, was rejected or was abandoned.
     pub(crate) fn on_ended(&self) {
         decrement(&self.in_flight.all);
         decrement(&self.in_flight.own);
     }
 
-    /// Notes a requested sandbox. Its memory is no longer room for others.
+    /// Records a requested sandbox. Its memory is no longer available to others.
     pub(crate) fn on_start_asked(&self, memory_mib: u32) {
         decrement(&self.start_budget);
         let needed = u64::from(memory_mib);
@@ -308,13 +308,13 @@ impl Tables {
             let before = counter.fetch_update(Relaxed, Relaxed, less);
             mib.saturating_sub(before.unwrap_or(0))
         };
-        // Idle sandboxes are removed if the free memory is not enough.
+        // Idle sandboxes are evicted if the free memory is not enough.
         let lacking = take(&self.memory.free, needed);
         take(&self.memory.idle, lacking);
     }
 
-    /// Notes the leader's answer that the worker now holds permits of the pool. The worker's own
-    /// report follows.
+    /// Records the leader's response that the worker now holds permits of the pool. The worker's
+    /// own report follows.
     pub(crate) fn on_granted(&self, pool: &PoolKey) {
         let slot = self.pool(pool).unwrap_or_else(|| {
             let slot = Arc::new(PoolSlot::default());
@@ -384,7 +384,7 @@ impl Tables {
         self.in_flight.own.load(Relaxed)
     }
 
-    /// Returns the worker's room for cold starts.
+    /// Returns the worker's capacity for cold starts.
     pub(crate) fn room(&self, worker: NodeId, code_cached: bool) -> Room {
         Room {
             worker,

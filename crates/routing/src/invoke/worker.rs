@@ -1,6 +1,6 @@
-//! One worker as this gateway sees it: its tables, the frames on their way to it, and the
-//! invocations in flight on its stream. `stream` has the task that keeps the stream open. `queue`
-//! decides which worker is taken.
+//! One worker as this gateway sees it: its tables, the outgoing frames, and the invocations in
+//! flight on its stream. `stream` has the task that keeps the stream open. `queue` decides which
+//! worker is chosen.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::atomic::Ordering::{AcqRel, Relaxed, Release};
@@ -23,10 +23,10 @@ use super::queue::{Free, VersionQueue};
 use super::tables::{PoolSlot, Tables};
 use crate::rules::retry::AttemptFailure;
 
-/// The maximum size of a response and its frame. A worker that sends more breaks the protocol.
+/// The maximum size of a response and its frame. A worker that sends more violates the protocol.
 const RESPONSE_MAX_BYTES: usize = SYNC_RESPONSE_MAX_BYTES + LOG_TAIL_BYTES;
 
-/// A worker's answer to an invocation that it began.
+/// A worker's response to an invocation that it started.
 #[derive(Debug)]
 pub(crate) struct Reply {
     pub(crate) payload: Bytes,
@@ -53,7 +53,7 @@ struct Pending {
     pool: Option<Arc<PoolSlot>>,
     reply: oneshot::Sender<Result<Reply, AttemptFailure>>,
     head: Option<pb::Response>,
-    /// The pieces of the response that have arrived so far.
+    /// The chunks of the response that have arrived so far.
     body: BytesMut,
     /// The sink for the parts of a streamed response.
     parts: Option<Sink>,
@@ -61,14 +61,14 @@ struct Pending {
     /// Whether the invocation fits into one frame. Then its delay shows the speed of the worker,
     /// not of the network.
     is_small: bool,
-    /// Whether the worker has said that it began the invocation. For a short one, the response says
-    /// so.
+    /// Whether the worker has acknowledged starting the invocation. For a short one, the response
+    /// is the acknowledgement.
     taken: bool,
 }
 
 impl Pending {
     fn answer(self, result: Result<Reply, AttemptFailure>) {
-        // A caller that has left needs no answer.
+        // A caller that has left needs no response.
         let _ = self.reply.send(result);
     }
 }
@@ -77,7 +77,7 @@ impl Pending {
 #[derive(Debug)]
 pub(crate) struct Worker {
     pub(crate) id: NodeId,
-    /// The incarnation that the catalog names.
+    /// The incarnation that the catalog lists.
     incarnation: AtomicU64,
     /// The incarnation in the last report. After a restart, the report may arrive before or after
     /// the updates of the catalog.
@@ -116,17 +116,17 @@ impl Worker {
         Self { labels, ..self }
     }
 
-    /// Returns the incarnation that the catalog has named.
+    /// Returns the incarnation that the catalog lists.
     pub(super) fn incarnation(&self) -> Incarnation {
         Incarnation(self.incarnation.load(Relaxed))
     }
 
-    /// Notes the incarnation in a report.
+    /// Records the incarnation in a report.
     pub(super) fn on_incarnation(&self, incarnation: Incarnation) {
         self.heard.store(incarnation.0, Relaxed);
     }
 
-    /// Takes the incarnation that the catalog names at the same address. Returns whether the
+    /// Adopts the incarnation that the catalog lists at the same address. Returns whether the
     /// existing stream, with its invocations, belongs to that incarnation.
     pub(super) fn goes_on_as(&self, named: Incarnation) -> bool {
         let is_known = [&self.incarnation, &self.heard]
@@ -138,7 +138,7 @@ impl Worker {
         is_known
     }
 
-    /// Returns the record of the worker's answers on its stream.
+    /// Returns the record of the worker's responses on its stream.
     pub(super) fn answers(&self) -> MutexGuard<'_, Answers> {
         self.answers.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -149,8 +149,8 @@ impl Worker {
             .unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Sends an invocation and chooses its `invoke.id`. The result gives the reply. Its drop before
-    /// the reply cancels the invocation.
+    /// Sends an invocation and chooses its `invoke.id`. The result yields the reply. Dropping it
+    /// before the reply cancels the invocation.
     pub(super) fn send(
         self: &Arc<Self>,
         to: Sending<'_>,
@@ -202,7 +202,7 @@ impl Worker {
         }));
     }
 
-    /// Removes an invocation from the table, and frees its place in the tables.
+    /// Removes an invocation from the table, and frees its slot in the tables.
     fn take(&self, id: u64) -> Option<Pending> {
         let pending = self.in_flight().remove(&id)?;
         self.tables.on_ended();
@@ -212,7 +212,7 @@ impl Worker {
         Some(pending)
     }
 
-    /// Handles the refusal of an invocation that was not begun.
+    /// Handles the rejection of an invocation that was not started.
     pub(super) fn on_refused(self: &Arc<Self>, refused: &pb::Refused, now: MonotonicMs) {
         let failure = refusal(refused.reason());
         let Some(pending) = self.take(refused.id) else {
@@ -232,7 +232,7 @@ impl Worker {
         pending.answer(Err(failure));
     }
 
-    /// Handles the outcome of an invocation: the whole response or its first piece.
+    /// Handles the outcome of an invocation: the whole response or its first chunk.
     pub(super) fn on_response(self: &Arc<Self>, mut response: pb::Response, now: MonotonicMs) {
         let id = response.id;
         if response.last {
@@ -256,7 +256,7 @@ impl Worker {
         }
     }
 
-    /// Handles a further piece of a response.
+    /// Handles a further chunk of a response.
     pub(super) fn on_chunk(self: &Arc<Self>, chunk: &pb::Chunk, now: MonotonicMs) {
         {
             let mut in_flight = self.in_flight();
@@ -271,7 +271,7 @@ impl Worker {
                     return;
                 }
             } else {
-                // This breaks the protocol. The rest is not kept, and the outcome is unknown.
+                // This violates the protocol. The rest is discarded, and the outcome is unknown.
                 pending.head = None;
             }
         }
@@ -304,7 +304,7 @@ impl Worker {
         }
     }
 
-    /// Notes that the worker has begun these invocations.
+    /// Records that the worker has started these invocations.
     pub(super) fn on_taken(&self, ids: &[u64], now: MonotonicMs) {
         let mut longest = None;
         let mut in_flight = self.in_flight();
@@ -333,9 +333,9 @@ impl Worker {
         self.answers().lag_ms(oldest.unwrap_or(0), now)
     }
 
-    /// Recalls the invocations that were not completely sent, if the worker's lease has ended. They
-    /// go to other workers. The sent ones stay, because their acknowledgement may be on its way.
-    /// The worker refuses them when it continues, or its stream ends. Returns the number of
+    /// Recalls the invocations that were not completely sent, if the worker's lease has expired.
+    /// They go to other workers. The sent ones stay, because their acknowledgement may be in
+    /// flight. The worker rejects them when it resumes, or its stream ends. Returns the number of
     /// recalled invocations.
     pub(super) fn recall(&self, now: MonotonicMs) -> usize {
         if !self.answers().is_lease_over(now) {
@@ -377,15 +377,15 @@ impl Worker {
         }
     }
 
-    /// Notes that the worker reads no more. It will never begin an invocation that it has not
-    /// acknowledged.
+    /// Records that the worker has stopped reading. It will never start an invocation that it has
+    /// not acknowledged.
     pub(super) fn on_closing(&self) {
         self.is_closing.store(true, Release);
     }
 
     /// Handles the loss of the stream. Invocations that were not completely sent go to other
-    /// workers. The others may have begun, acknowledged or not, unless the worker ended the stream
-    /// in order.
+    /// workers. The others may have started, acknowledged or not, unless the worker closed the
+    /// stream gracefully.
     pub(super) fn on_lost(&self) {
         let unsent = self.outbox.close();
         let not_begun: HashSet<u64> = if self.is_closing.swap(false, AcqRel) {
@@ -446,7 +446,7 @@ pub(crate) struct InFlight {
 impl InFlight {
     /// Waits for the outcome.
     pub(crate) async fn reply(mut self) -> Result<Reply, AttemptFailure> {
-        // The sender is dropped unused only with the whole table, when the gateway ends.
+        // The sender is dropped unused only with the whole table, when the gateway shuts down.
         (&mut self.reply)
             .await
             .unwrap_or(Err(AttemptFailure::LostAfterTaken))
@@ -456,7 +456,7 @@ impl InFlight {
 impl Drop for InFlight {
     fn drop(&mut self) {
         let (worker, id) = (&self.worker, self.id);
-        // Most invocations have been answered.
+        // Most invocations already have their response.
         if !worker.in_flight().contains_key(&id) {
             return;
         }

@@ -12,7 +12,7 @@ use super::queue::VersionQueue;
 use super::stream;
 use super::worker::Worker;
 
-/// A worker as the catalog names it.
+/// A worker as the catalog lists it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct WorkerAddress {
     pub(crate) id: NodeId,
@@ -39,12 +39,12 @@ impl Invoker {
         self.parts.catalog.is_complete()
     }
 
-    /// Takes the update that a worker joined, returned, moved or drains.
+    /// Applies a catalog update: a worker joined, returned, moved or is draining.
     pub(crate) fn set_worker(self: &Arc<Self>, address: WorkerAddress) {
         let workers = self.workers.load();
         let known = workers.iter().find(|w| w.id == address.id);
         if known.is_some_and(|worker| worker.incarnation() > address.incarnation) {
-            // The update is old: that incarnation of the worker has ended.
+            // The update is stale: that incarnation of the worker has exited.
             return;
         }
         if let Some(worker) = known
@@ -73,9 +73,9 @@ impl Invoker {
         stream::spawn(self, &worker, &self.parts.shutdown, token);
     }
 
-    /// Marks a worker that the catalog no longer names: it was removed, or the leader does not hear
-    /// it. If this gateway still hears the worker, its running invocations may finish. The worker
-    /// gets no new ones, and is dropped when its stream ends.
+    /// Marks a worker that the catalog no longer lists: it was removed, or the leader does not hear
+    /// from it. If this gateway still hears from the worker, its running invocations may finish.
+    /// The worker gets no new ones, and is dropped when its stream ends.
     pub(crate) fn unlist_worker(&self, id: NodeId) {
         let workers = self.workers.load();
         let Some(worker) = workers.iter().find(|w| w.id == id) else {
@@ -91,7 +91,7 @@ impl Invoker {
         }
     }
 
-    /// Drops the workers that the catalog no longer names and that have no work left for this
+    /// Drops the workers that the catalog no longer lists and that have no work left for this
     /// gateway.
     pub(super) fn drop_unlisted(&self) {
         for worker in self.workers.load().iter() {
@@ -101,7 +101,7 @@ impl Invoker {
         }
     }
 
-    /// Removes a worker and ends its stream.
+    /// Removes a worker and closes its stream.
     pub(crate) fn remove_worker(&self, id: NodeId) {
         let token = self
             .streams
@@ -121,7 +121,7 @@ impl Invoker {
         self.on_connections_changed();
     }
 
-    /// Removes the workers that a complete snapshot of the catalog does not name.
+    /// Removes the workers that a complete snapshot of the catalog does not list.
     pub(crate) fn retain_workers(&self, named: impl Fn(NodeId) -> bool) {
         let removed: Vec<NodeId> = self
             .workers
@@ -152,8 +152,8 @@ impl Invoker {
     }
 
     /// Whether reports reach the queue. The sweep may have dropped the queue just when an
-    /// invocation began to wait in it. Then the queue is put back, unless another one has taken its
-    /// place.
+    /// invocation started waiting in it. Then the queue is put back, unless another one has taken
+    /// its place.
     pub(super) fn is_found(&self, queue: &Arc<VersionQueue>) -> bool {
         let found = self
             .queues
@@ -200,7 +200,7 @@ mod tests {
     use crate::invoke::{Capacity, InvokerParts};
     use crate::metrics::Metrics;
 
-    /// Makes an invoker without a cluster.
+    /// Creates an invoker without a cluster.
     fn invoker() -> Arc<Invoker> {
         invoker_with(Seams::system())
     }

@@ -1,11 +1,10 @@
-//! The choice of the worker that a gateway sends an invocation to. The place of a new sandbox is in
-//! `placement`; the step after a refusal is in `retry`.
+//! Chooses the worker that a gateway sends an invocation to. New sandboxes are placed in
+//! `placement`; rejections are handled in `retry`.
 
 use hearth_core::ids::{MonotonicMs, NodeId};
 use hearth_core::worker_health::WorkerHealth;
 
-/// The facts that a gateway knows about a worker, for one function version. All of them may be a
-/// little old.
+/// What a gateway knows about a worker, for one function version. All of it may be slightly stale.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Candidate {
     /// The worker.
@@ -19,7 +18,7 @@ pub(crate) struct Candidate {
     pub(crate) reported_load: u32,
     /// Free permits of the pool, as reported.
     pub(crate) permits_free: u32,
-    /// Whether the worker finishes its work and accepts no more.
+    /// Whether the worker is finishing its work and accepts no more.
     pub(crate) draining: bool,
     /// The worker's health.
     pub(crate) health: WorkerHealth,

@@ -1,28 +1,28 @@
-//! The order in which a gateway asks controllers, and the time after which it asks another one as
-//! well. A controller that was stopped or cut off sends no answer and no error. So the next one is
-//! asked after a moment, and the silent one is asked last from then on.
+//! The order in which a gateway tries controllers, and the time after which it tries another one as
+//! well. A controller that was stopped or partitioned sends no response and no error. So the next
+//! one is tried after a moment, and the unresponsive one is tried last from then on.
 
 use hearth_core::ids::MonotonicMs;
 
-/// The time without an answer after which the next controller is asked as well, milliseconds. It is
-/// several times the length of a commit on a slow disk.
+/// The time without a response after which the next controller is tried as well, milliseconds. It
+/// is several times the length of a commit on a slow disk.
 pub(crate) const HEDGE_AFTER_MS: u64 = 300;
 
-/// The highest number of controllers asked at a time, so that slow ones are not flooded.
+/// The maximum number of controllers queried at a time, so that slow ones are not flooded.
 pub(crate) const ASKED_MAX: usize = 3;
 
-/// The time for which a controller without an answer is asked last, milliseconds.
+/// The time for which an unresponsive controller is tried last, milliseconds.
 const AVOIDED_MS: u64 = 5_000;
 
-/// The facts about one controller.
+/// What is known about one controller.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Known {
-    /// The time when the controller did not answer. `None` if it has answered since.
+    /// The time when the controller failed to respond. `None` if it has responded since.
     pub(crate) failed_at: Option<MonotonicMs>,
 }
 
-/// Returns the order in which controllers are asked. The preferred one is first; those that lately
-/// did not answer are last.
+/// Returns the order in which controllers are tried. The preferred one is first; those that
+/// recently failed to respond are last.
 pub(crate) fn order(known: &[Known], preferred: usize, now: MonotonicMs) -> Vec<usize> {
     let count = known.len();
     let mut order: Vec<usize> = (0..count).map(|turn| (preferred + turn) % count).collect();

@@ -1,5 +1,5 @@
-//! The decisions on the way of an invocation. The code here is pure, as `hearth_core` is: it has no
-//! IO, no async, no clock and no randomness.
+//! The decisions along the invoke path. The code here is pure, as `hearth_core` is: it has no IO,
+//! no async, no clock and no randomness.
 
 pub(crate) mod choice;
 pub(crate) mod hedge;

@@ -1,22 +1,22 @@
-//! The limit of a waiting queue. A request that cannot be served in time is refused when it comes,
-//! not after it has waited. The queue itself is in `queue`; the speed at which sandboxes are added
+//! The limit of a waiting queue. A request that cannot be served in time is rejected on arrival,
+//! not after it has waited. The queue itself is in `queue`; the rate at which sandboxes are added
 //! is in `rate`.
 
 use hearth_core::ids::MonotonicMs;
 
-/// The longest expected wait of a new request while all sandboxes are busy, milliseconds. Ours: the
-/// queue is long enough that no sandbox is ever idle. After a burst, at a load of 80 % of the
-/// capacity, the queue is empty within two seconds.
+/// The longest expected wait of a new request while all sandboxes are busy, milliseconds. Hearth's
+/// own value: the queue is long enough that no sandbox is ever idle. After a burst, at a load of 80
+/// % of the capacity, the queue is empty within two seconds.
 pub(crate) const WAIT_MAX_MS: u64 = 500;
 
-/// The time for which the speed of a pause is remembered, milliseconds.
+/// How long the throughput from before a pause is remembered, in milliseconds.
 const REMEMBERED_MS: u64 = 60_000;
 
-/// The number of requests served lately. It is counted in two windows of `WINDOW_MS` milliseconds:
-/// the present one and the one before.
+/// The number of requests served recently. It is counted in two windows of `WINDOW_MS`
+/// milliseconds: the current one and the one before.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ServiceRate<const WINDOW_MS: u64 = 500> {
-    /// Number of the present window.
+    /// Number of the current window.
     window: u64,
     current: u64,
     previous: u64,
@@ -44,7 +44,7 @@ impl<const WINDOW_MS: u64> ServiceRate<WINDOW_MS> {
         }
     }
 
-    /// Notes that a request was served.
+    /// Records that a request was served.
     pub(crate) fn on_served(&mut self, now: MonotonicMs) {
         self.rotate(now);
         if self.current + self.previous == 0 {
@@ -58,8 +58,8 @@ impl<const WINDOW_MS: u64> ServiceRate<WINDOW_MS> {
         now.since(self.resumed_at)
     }
 
-    /// Returns the requests served a second. The window before counts for the part of it that is
-    /// within the last `WINDOW_MS`.
+    /// Returns the requests served per second. The previous window counts for the part of it that
+    /// is within the last `WINDOW_MS`.
     pub(crate) fn per_second(&mut self, now: MonotonicMs) -> u64 {
         self.rotate(now);
         let into = now.0 % WINDOW_MS;
@@ -67,8 +67,9 @@ impl<const WINDOW_MS: u64> ServiceRate<WINDOW_MS> {
         weighted * 1_000 / (WINDOW_MS * WINDOW_MS)
     }
 
-    /// Returns the same, or the speed before a pause if requests have waited for a short time only. A
-    /// function that was fast a moment ago is fast now, although nothing has been served yet.
+    /// Returns the same, or the throughput before a pause if requests have waited for a short time
+    /// only. A function that was fast a moment ago is fast now, although nothing has been served
+    /// yet.
     pub(crate) fn expected_per_second(&mut self, now: MonotonicMs, waited_ms: u64) -> u64 {
         let measured = self.per_second(now);
         let (count, window) = self.before_pause;
@@ -88,17 +89,17 @@ impl<const WINDOW_MS: u64> ServiceRate<WINDOW_MS> {
 }
 
 /// Returns the number of requests that may wait while no sandbox can be added. It is the number
-/// served within `wait_ms` at the measured speed. It is at least one for each sandbox that is busy
-/// or starting, so that the next requests of a slow function may wait. It is never zero: after the
-/// loss of the last sandbox, one request must be able to ask for another.
+/// served within `wait_ms` at the measured throughput. It is at least one for each sandbox that is
+/// busy or starting, so that the next requests of a slow function may wait. It is never zero: after
+/// the loss of the last sandbox, one request must be able to ask for another.
 pub(crate) fn may_wait(under_way: u32, served_per_second: u64, wait_ms: u64) -> usize {
     let in_time = served_per_second.saturating_mul(wait_ms) / 1_000;
     let most = in_time.max(u64::from(under_way)).max(1);
     usize::try_from(most).unwrap_or(usize::MAX)
 }
 
-/// Returns the number of requests that can be served within `left_ms`. Without a measured speed
-/// there is no limit, since no request is known to be too late.
+/// Returns the number of requests that can be served within `left_ms`. Without a measured
+/// throughput there is no limit, since no request is known to be too late.
 pub(crate) fn in_time(served_per_second: u64, left_ms: u64) -> usize {
     let most = match served_per_second {
         0 => u64::MAX,

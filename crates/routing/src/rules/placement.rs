@@ -1,24 +1,23 @@
-//! The choice of the worker that starts a new sandbox. The choice of a warm sandbox is in
-//! `choice`.
+//! Chooses the worker that starts a new sandbox. Warm sandboxes are chosen in `choice`.
 
 use std::cmp::Reverse;
 
 use hearth_core::ids::NodeId;
 
-/// The facts about a worker for a cold start of one function version.
+/// A worker's capacity for a cold start of one function version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Room {
     /// The worker.
     pub(crate) worker: NodeId,
-    /// Memory that no sandbox is promised, less the requests since the report, MB.
+    /// Memory not reserved for any sandbox, less the requests since the report, MB.
     pub(crate) free_memory_mib: u64,
-    /// Memory of idle sandboxes, which end to make room for a start, MB.
+    /// Memory of idle sandboxes, which are evicted to make room for a start, MB.
     pub(crate) idle_memory_mib: u64,
     /// Sandboxes that the worker can start now without a queue, less the requests since the report.
     pub(crate) start_budget: u32,
     /// Whether the worker has the code unpacked.
     pub(crate) code_cached: bool,
-    /// Whether the worker finishes its work and accepts no more.
+    /// Whether the worker is finishing its work and accepts no more.
     pub(crate) draining: bool,
     /// Whether the worker reports that its disk stalls: a start there hangs.
     pub(crate) disk_stalls: bool,
@@ -36,8 +35,8 @@ impl Room {
 const MEMORY_STEP_MIB: u64 = 512;
 
 /// Returns the worker that should start a sandbox of `memory_mib`, or `None` when no worker can
-/// now. Workers where no idle sandbox has to end come first. Then the order is: most memory in
-/// coarse steps, code unpacked, larger start budget, lowest id.
+/// now. Workers where no idle sandbox has to be evicted come first. Then the order is: most memory
+/// in coarse steps, code unpacked, larger start budget, lowest id.
 pub(crate) fn place(rooms: &[Room], memory_mib: u32) -> Option<NodeId> {
     let needed = u64::from(memory_mib);
     rooms
@@ -63,8 +62,8 @@ pub(crate) fn place(rooms: &[Room], memory_mib: u32) -> Option<NodeId> {
 }
 
 /// Returns the workers with stalling disks, if another worker has memory for a sandbox of
-/// `memory_mib`. They get no requests for starts, and starts under way there are not waited for. If
-/// no other worker has memory, they are treated as the rest.
+/// `memory_mib`. They get no start requests, and starts in progress there are not awaited. If no
+/// other worker has memory, they are treated like the rest.
 pub(crate) fn stalled(rooms: &[Room], memory_mib: u32) -> Vec<NodeId> {
     let needed = u64::from(memory_mib);
     let mut others = rooms.iter().filter(|r| !r.disk_stalls);

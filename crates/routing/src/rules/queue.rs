@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use hearth_core::ids::MonotonicMs;
 
-/// A place in the queue.
+/// A position in the queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct Ticket(u64);
 
@@ -33,7 +33,7 @@ pub(crate) struct WaitQueue {
 }
 
 impl WaitQueue {
-    /// Makes an empty queue for at most `capacity` tickets.
+    /// Creates an empty queue for at most `capacity` tickets.
     pub(crate) fn new(capacity: usize) -> Self {
         Self {
             capacity,
@@ -118,8 +118,8 @@ impl WaitQueue {
             return false;
         };
         self.deadlines.remove(&(deadline, ticket));
-        // Tickets that left inside the queue are removed when they come to its head, or when they
-        // outnumber the rest.
+        // Tickets that left from the middle of the queue are removed when they reach its head, or
+        // when they outnumber the rest.
         while self
             .order
             .front()
@@ -145,12 +145,12 @@ impl WaitQueue {
     }
 }
 
-/// Counts that decide on new sandboxes of one function version.
+/// The counts that determine how many new sandboxes a function version needs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Demand {
     /// Waiting invocations.
     pub(crate) queued: u32,
-    /// Sandboxes that are being made.
+    /// Sandboxes that are being created.
     pub(crate) starting: u32,
     /// Sandboxes with an invocation.
     pub(crate) busy: u32,
@@ -161,7 +161,7 @@ pub(crate) struct Demand {
 impl Demand {
     /// Returns the number of sandboxes to start now: one for each waiting invocation without a
     /// starting sandbox, as AWS does. Busy and starting sandboxes together stay within the limit.
-    /// Busy sandboxes are not waited for, since the end of their work is unknown.
+    /// Busy sandboxes are not awaited, since it is unknown when they will finish.
     pub(crate) fn starts_wanted(&self) -> u32 {
         let under_way = self.busy.saturating_add(self.starting);
         let room = self.limit.saturating_sub(under_way);
@@ -172,22 +172,22 @@ impl Demand {
 /// Longest time in which all waiting invocations must be served to count as served soon,
 /// milliseconds. A cold start takes longer.
 pub(crate) const SOON_MS: u64 = 50;
-/// Lowest number of sandboxes that must become free per second to count as served soon. With fewer,
-/// it may be chance that this gateway gets one of them.
+/// Minimum number of sandboxes that must become free per second to count as served soon. With
+/// fewer, it may be luck that this gateway gets one of them.
 const OFTEN_PER_S: u64 = 200;
 
-/// Whether the busy sandboxes serve all waiting invocations soon, at the speed that this gateway
-/// expects. If the CPUs are saturated, new sandboxes would only delay the invocations.
+/// Whether the busy sandboxes serve all waiting invocations soon, at the throughput that this
+/// gateway expects. If the CPUs are saturated, new sandboxes would only delay the invocations.
 pub(crate) fn is_served_soon(waiting: usize, served_per_second: u64) -> bool {
     let in_time = served_per_second.saturating_mul(SOON_MS) / 1_000;
     served_per_second >= OFTEN_PER_S && u64::try_from(waiting).is_ok_and(|n| n <= in_time)
 }
 
-/// The time that a worker needs to find and report that a burst saturates its CPUs, milliseconds.
+/// The time that a worker needs to detect and report that a burst saturates its CPUs, milliseconds.
 const SATURATION_KNOWN_MS: u64 = 150;
 
-/// Whether a worker's CPUs are saturated, or may be: the version has been at work for only `busy_ms`
-/// since a pause. Without this doubt, each burst would start sandboxes that it cannot use.
+/// Whether a worker's CPUs are saturated, or may be: the version has been active for only `busy_ms`
+/// since a pause. Without this precaution, each burst would start sandboxes that it cannot use.
 pub(crate) fn may_be_saturated(saturated_cpus: u32, busy_ms: u64) -> bool {
     saturated_cpus > 0 || busy_ms < SATURATION_KNOWN_MS
 }
@@ -202,10 +202,10 @@ pub(crate) fn may_run_more(busy: u32, saturated_cpus: u32) -> bool {
     saturated_cpus == 0 || busy < saturated_cpus.saturating_mul(PER_SATURATED_CPU)
 }
 
-/// Shortest time between two checks of a queue with waiting requests, milliseconds. It applies
-/// while there are few such queues.
+/// Minimum time between two checks of a queue with waiting requests, milliseconds. It applies while
+/// there are few such queues.
 const LOOK_AGAIN_MS: u64 = 20;
-/// Longest time between two checks, milliseconds.
+/// Maximum time between two checks, milliseconds.
 const LOOK_AGAIN_MAX_MS: u64 = 200;
 /// Target for the checks of all queues together, per second. A check costs about 30 us if there are
 /// many workers. Mostly, an event wakes the queue before its check.
@@ -336,7 +336,7 @@ mod tests {
     }
 
     proptest! {
-        /// The queue gives the same answers as a plain list, and every ticket leaves exactly once.
+        /// The queue gives the same results as a plain list, and every ticket leaves exactly once.
         #[test]
         fn behaves_like_a_plain_list(ops in prop::collection::vec(op(), 0..120)) {
             let mut queue = WaitQueue::new(8);

@@ -3,7 +3,7 @@
 //!
 //! The rule is the generic cell rate algorithm (ITU-T I.371), a token bucket in another form. It
 //! does not store the remaining tokens. It stores the *moment at which the bucket will be full
-//! again*. Each unit moves that moment on by one interval. A unit may be taken as long as the
+//! again*. Each unit advances that moment by one interval. A unit may be taken as long as the
 //! moment stays within `burst` intervals from now.
 
 /// Nanoseconds of a monotonic clock.
@@ -18,7 +18,7 @@ pub(crate) struct Rate {
     burst: u64,
 }
 
-/// The error for a caller that is too fast; nothing was taken.
+/// The error for a caller that exceeds the rate. Nothing was consumed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("over the rate; the next may be taken in {wait} ns")]
 pub(crate) struct TooFast {
@@ -28,8 +28,8 @@ pub(crate) struct TooFast {
 }
 
 impl Rate {
-    /// Makes a rate of `count` in `span_ms` milliseconds. All of them may be taken at once after a
-    /// pause of that span. Returns `None` when the count is 0: then there is no rate, and nothing
+    /// Creates a rate of `count` in `span_ms` milliseconds. All of them may be taken at once after
+    /// a pause of that span. Returns `None` when the count is 0: then there is no rate, and nothing
     /// may be taken.
     pub(crate) fn new(count: u64, span_ms: u64) -> Option<Self> {
         let span = span_ms.saturating_mul(1_000_000);
@@ -71,7 +71,7 @@ impl Rate {
             .min(most.max(full_at))
     }
 
-    /// Gives back `n` units that were taken but not used.
+    /// Refunds `n` units that were taken but not used.
     pub(crate) fn refund(&self, full_at: Nanos, n: u64) -> Nanos {
         full_at.saturating_sub(self.interval.saturating_mul(n))
     }
@@ -83,21 +83,21 @@ impl Rate {
     }
 }
 
-/// The part of a growing count that belongs to other readers. The whole count is reported now and
-/// then, a little late, but the reader knows its own part at once. So the difference may seem to
-/// shrink. The counted number never shrinks, and nothing is counted twice.
+/// The part of a growing count that belongs to other readers. The total is reported periodically, a
+/// little late, but the reader knows its own part at once. So the difference may seem to shrink.
+/// The counted number never shrinks, and nothing is counted twice.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Others {
     /// The counted part of others; `None` before the first report.
     counted: Option<u64>,
-    /// The whole count at the last report.
+    /// The total at the last report.
     whole: u64,
 }
 
 impl Others {
-    /// Takes a report. `whole` is the count of all readers, `own` the part that this reader knows
-    /// as its own. Returns the new part of others. The first report, and one of a count that
-    /// started again, only set the starting point.
+    /// Applies a report. `whole` is the count of all readers, `own` the part that this reader knows
+    /// as its own. Returns the increase due to other readers. The first report, and one of a count
+    /// that was reset, only set the starting point.
     pub(crate) fn on_report(&mut self, whole: u64, own: u64) -> u64 {
         let others = whole.saturating_sub(own);
         let began_anew = whole < self.whole;
@@ -162,7 +162,7 @@ mod tests {
 
     proptest! {
         /// For any times, no span has more units than the burst and the rate times the span. A
-        /// refused unit would have been too much.
+        /// rejected unit would have been too much.
         #[test]
         fn no_span_holds_more_than_burst_and_rate(
             count in 1_u64..50, span_ms in 1_u64..2_000,
@@ -197,7 +197,7 @@ mod tests {
             }
         }
 
-        /// Several callers share a rate by late reports: over a long time the rate holds.
+        /// Several callers share a rate through delayed reports: over a long time the rate holds.
         #[test]
         fn sharing_by_late_reports_keeps_the_rate_in_the_long_run(
             gateways in 2_usize..5, lag in 1_usize..40,

@@ -1,45 +1,45 @@
-//! The gateway's next step after an attempt to run an invocation gave no response. This is for
+//! The gateway's next step after an attempt to run an invocation produced no response. This is for
 //! synchronous invocations only; the retries of queued events follow other rules.
 //!
-//! The decisive moment is when the function takes the event. Before that moment none of the user's
-//! code has run, and the attempt may be repeated elsewhere. After that moment the outcome belongs
-//! to the client: a function that ran twice for one request is a wrong answer.
+//! The decisive moment is when the function receives the event. Before that moment none of the
+//! user's code has run, and the attempt may be repeated elsewhere. After that moment the outcome
+//! belongs to the client: a function that ran twice for one request is incorrect behaviour.
 
 /// Number of other workers tried after the first, before the leader is asked. Source: architecture,
 /// "Admission": "the next candidate (two at most), then NeedCapacity".
 pub(crate) const OTHER_CANDIDATES_MAX: u32 = 2;
 
-/// Number of times the leader is asked for one invocation. The limit ends a loop between two full
+/// Number of times the leader is asked for one invocation. The limit breaks a loop between two full
 /// tables.
 pub(crate) const NEED_CAPACITY_MAX: u32 = 3;
 
 /// Number of times one invocation returns to the queue because its sandbox no longer existed. The
-/// queue's deadline ends a normal wait; this limit only ends a loop.
+/// queue's deadline ends a normal wait; this limit only breaks a loop.
 pub(crate) const WAITS_MAX: u32 = 100;
 
-/// The way in which an attempt ended without a response.
+/// How an attempt failed without a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum AttemptFailure {
     /// The worker's ceiling for the pool is reached.
     NoPermit,
     /// The worker has permits but no idle sandbox, and cannot start one now.
     NoSandbox,
-    /// The worker is cut off from the controllers and this pool is exact.
+    /// The worker is partitioned from the controllers and this pool is exact.
     Fenced,
-    /// The worker finishes its work and accepts no more.
+    /// The worker is finishing its work and accepts no more.
     Draining,
-    /// The worker could not be reached, or the sandbox died. The event was surely not taken.
+    /// The worker could not be reached, or the sandbox died. The event was definitely not received.
     LostBeforeTaken,
-    /// The connection or the sandbox was lost when the event was taken, or may have been.
+    /// The connection or the sandbox was lost after the event was received, or may have been.
     LostAfterTaken,
 }
 
 /// The counts of one invocation's attempts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Attempts {
-    /// Workers tried since the last question to the leader.
+    /// Workers tried since the last request to the leader.
     pub(crate) workers_tried: u32,
-    /// Number of questions to the leader.
+    /// Number of requests to the leader.
     pub(crate) leader_asked: u32,
     /// Number of times the invocation returned to the queue.
     pub(crate) waits: u32,
@@ -50,12 +50,12 @@ pub(crate) struct Attempts {
 pub(crate) enum Decision {
     /// Try another worker, not one already tried.
     NextCandidate,
-    /// Return to the queue for the next free sandbox: another request was only faster.
+    /// Return to the queue for the next free sandbox: another request was simply faster.
     WaitAgain,
-    /// Send the leader `NeedCapacity`, wait for its answer, then begin again.
+    /// Send the leader `NeedCapacity`, wait for its response, then start over.
     NeedCapacity,
-    /// All ways are used up and nothing has run. The answer is 429 if permits are missing, else
-    /// 503.
+    /// All options are exhausted and nothing has run. The response is 429 if permits are missing,
+    /// else 503.
     GiveUp {
         /// Whether it is a throttle.
         throttled: bool,
@@ -135,7 +135,7 @@ mod tests {
         );
     }
 
-    /// An old count of free sandboxes must not end an invocation that still has time.
+    /// A stale count of free sandboxes must not fail an invocation that still has time.
     #[test]
     fn an_invocation_that_finds_no_sandbox_waits_again() {
         for failure in [

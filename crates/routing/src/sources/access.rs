@@ -1,5 +1,5 @@
 //! The credentials for message brokers: secrets of the account, which the role of the function must
-//! be allowed to read. The errors have AWS's texts, because the mapping shows them.
+//! be allowed to read. The errors have AWS's messages, because the mapping shows them.
 
 use std::fmt::Display;
 use std::io;
@@ -54,7 +54,7 @@ impl Secrets<'_> {
 }
 
 impl Secret {
-    /// Returns one of its texts.
+    /// Returns one of its string fields.
     pub(super) fn text(&self, name: &str) -> Result<String, AccessError> {
         let text = self.members[name].as_str().map(str::to_owned);
         text.ok_or_else(|| AccessError::Secret(self.arn.clone(), format!("it has no {name}")))
@@ -66,7 +66,7 @@ impl Secret {
     }
 }
 
-/// Returns the certificates in the operator's file, or `None` without a file.
+/// Returns the CA certificates in the operator's file, or `None` without a file.
 pub(super) async fn authorities(file: &Path) -> Result<Option<String>, AccessError> {
     if file.as_os_str().is_empty() {
         return Ok(None);
@@ -78,8 +78,8 @@ pub(super) async fn authorities(file: &Path) -> Result<Option<String>, AccessErr
     })
 }
 
-/// AWS's texts for problems with brokers, by words of the errors that clients return.
-/// Source: <https://docs.aws.amazon.com/lambda/latest/dg/with-kafka-troubleshoot.html>.
+/// AWS's messages for broker problems, keyed by words in the client errors. Source:
+/// <https://docs.aws.amazon.com/lambda/latest/dg/with-kafka-troubleshoot.html>.
 const PROBLEMS: [(&str, &str); 7] = [
     ("Sasl", "SASL authentication failed."),
     ("Login was refused", "SASL authentication failed."),
@@ -98,10 +98,10 @@ const PROBLEMS: [(&str, &str); 7] = [
         "Connection error. Please check your event source connection configuration.",
     ),
 ];
-/// The longest text of a client that is shown, in letters.
+/// The maximum length of a client error that is shown, in characters.
 const PROBLEM_MAX: usize = 300;
 
-/// Returns the error of a client after AWS's text for such errors.
+/// Formats a client error, prefixed with AWS's message for such errors.
 pub(super) fn explained(error: &impl Display) -> String {
     let error = error.to_string();
     let known = PROBLEMS.iter().find(|(words, _)| error.contains(words));

@@ -1,5 +1,5 @@
-//! The message brokers of event sources. The operator says where the brokers of Amazon MQ and the
-//! clusters of Amazon MSK are that mappings name by ARNs.
+//! The message brokers of event sources. The operator configures the locations of the Amazon MQ
+//! brokers and Amazon MSK clusters that mappings name by ARN.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -10,15 +10,14 @@ use hearth_core::ids::AccountId;
 use hearth_core::mapping::Mapping;
 use serde::{Deserialize, Serialize};
 
-/// The options for one broker. `brokers_sample!` has the same as a file.
+/// The options for one broker. `brokers_sample!` is the matching sample file.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct BrokerOptions {
     /// The address: `amqp://host:port` or `amqps://host:port` for RabbitMQ, `host:port,host:port`
     /// for Apache Kafka. Mappings name the servers of a self-managed cluster themselves.
     pub address: String,
-    /// A file with the certificates (PEM) of the authorities that certify the servers. Empty: the
-    /// system's authorities.
+    /// A PEM file with the CA certificates for the servers. Empty: the system's CAs.
     pub ca: PathBuf,
 }
 
@@ -55,7 +54,7 @@ pub enum Unreadable {
     /// The source belongs to a service without an endpoint.
     #[error("{0}")]
     Service(ServiceError),
-    /// The operator did not say where the broker is.
+    /// The operator configured no address for the broker.
     #[error(
         "no address of this broker is configured. Set address in the table brokers.\"{0}\" of the gateways' options"
     )]
@@ -64,7 +63,7 @@ pub enum Unreadable {
     /// cross-account processing."
     #[error("the broker belongs to another account")]
     OtherAccount,
-    /// The operator allows no servers that accounts name.
+    /// The operator does not allow servers specified by accounts.
     #[error(
         "gateways may not reach the servers of this cluster. Name one of them in the table brokers of the gateways' options, or set apis_reach_private"
     )]

@@ -1,5 +1,5 @@
-//! A counter with a limit that each request for one more names itself. An update of a mapping
-//! changes the limit while batches from before the update still run.
+//! A counter whose limit is supplied with each increment. Updating a mapping changes the limit
+//! while batches from before the update are still running.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use tokio::sync::watch;
 #[derive(Debug, Default)]
 pub(super) struct Count(watch::Sender<usize>);
 
-/// One unit of the count, until the drop.
+/// Holds one unit of the count until dropped.
 #[derive(Debug)]
 pub(super) struct Counted(Arc<Count>);
 

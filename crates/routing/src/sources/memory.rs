@@ -15,7 +15,7 @@ use tokio::sync::Notify;
 
 /// The budget for all records, in KiB.
 const ALL_KIB: usize = 256 * 1_024;
-/// The same budget for readers that begin their only batch.
+/// The same budget for readers that start their only batch.
 const WITH_FIRST_KIB: usize = 2 * ALL_KIB;
 /// The memory reserved for one batch until its size is known, in KiB. It is small, because readers
 /// of empty queues reserve it too.
@@ -32,7 +32,7 @@ struct Taken {
 }
 
 impl Taken {
-    /// Whether an account may begin a batch. `is_first` says that the reader has no other batch.
+    /// Whether an account may start a batch. `is_first` says that the reader has no other batch.
     fn has_room(&self, account: &AccountId, is_first: bool) -> bool {
         let most = if is_first { WITH_FIRST_KIB } else { ALL_KIB };
         let own = self.accounts.get(account).copied().unwrap_or_default();
@@ -60,7 +60,7 @@ impl Taken {
 #[derive(Debug, Default)]
 pub(crate) struct Memory {
     taken: Mutex<Taken>,
-    /// The notification that memory was given back.
+    /// The notification that memory was released.
     freed: Notify,
 }
 
@@ -77,7 +77,7 @@ impl Memory {
         is_first: impl Fn() -> bool,
     ) -> Room {
         loop {
-            // This notices all memory that is given back from here on.
+            // This observes all memory that is released from here on.
             let freed = self.freed.notified();
             if let Some(room) = self.try_take(account, is_first()) {
                 return room;
@@ -99,8 +99,8 @@ impl Memory {
         })
     }
 
-    /// Returns room for `bytes` bytes that are already in memory, or `None` if there is no room.
-    /// There is always room for data that are no larger than the reservation for a new batch.
+    /// Reserves `bytes` bytes that are already in memory, or `None` if there is no room. There is
+    /// always room for data that are no larger than the reservation for a new batch.
     pub(crate) fn try_hold(self: &Arc<Self>, account: &AccountId, bytes: usize) -> Option<Room> {
         let kib = bytes.div_ceil(1_024);
         let mut taken = self.taken();
@@ -116,7 +116,7 @@ impl Memory {
     }
 }
 
-/// The memory of one batch. It is given back on drop.
+/// The memory reserved for one batch. It is released on drop.
 #[derive(Debug)]
 pub(crate) struct Room {
     memory: Arc<Memory>,
@@ -125,7 +125,7 @@ pub(crate) struct Room {
 }
 
 impl Room {
-    /// Reserves as many bytes as the batch before had, because many batches may be received at a
+    /// Reserves as many bytes as the previous batch had, because many batches may be received at a
     /// time.
     pub(super) fn reserve(&mut self, bytes: usize) {
         if bytes.div_ceil(1_024) > self.kib {
@@ -165,7 +165,7 @@ mod tests {
         digit.repeat(12).parse().unwrap()
     }
 
-    /// Takes batches of 6 MB, until there is no room for one more.
+    /// Reserves batches of 6 MB, until there is no room for one more.
     fn fill(memory: &Arc<Memory>, account: &AccountId, is_first: bool) -> Vec<Room> {
         let mut rooms = Vec::new();
         while let Some(mut room) = memory.try_take(account, is_first) {

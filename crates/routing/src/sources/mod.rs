@@ -1,11 +1,11 @@
 //! Event source mappings. This module reads the messages of a source and passes them to the
-//! function on the one invoke path. It deletes them from a queue when the function has processed
+//! function on the shared invoke path. It deletes them from a queue when the function has processed
 //! them, and stores its position in a stream. `hearth_core::mapping` has the rules of a mapping.
 //!
 //! - here: the mappings that this gateway must read, and a reader for each;
 //! - `queue`: the reader of a queue (SQS);
 //! - `stream`: the reader of a stream (DynamoDB Streams, Kinesis) or a topic (Apache Kafka);
-//! - `rabbit`: the reader of a queue of RabbitMQ;
+//! - `rabbit`: the reader of a RabbitMQ queue;
 //! - `brokers`: the operator's options for message brokers, and `access` the credentials for them;
 //! - `positions`: the stored positions in streams, and results of connections;
 //! - `receiver`: the function or the pipe that gets the events;
@@ -50,17 +50,17 @@ use crate::events::Events;
 
 pub use self::brokers::{BrokerOptions, Brokers, Unreadable};
 
-/// The interval between requests to the leader. If the leader does not hear a gateway for four
-/// times as long, it gives the gateway's mappings to others.
+/// The interval between requests to the leader. If the leader does not hear from a gateway for four
+/// times as long, it reassigns the gateway's mappings to others.
 const ASK_EVERY: Duration = Duration::from_millis(500);
-/// The time limit for an answer. The next controller is asked early enough after it.
+/// The response timeout. It leaves enough time to try the next controller.
 const ASK_TIMEOUT: Duration = Duration::from_secs(1);
-/// The time for running batches to finish when the gateway ends. Messages that are not processed by
-/// then are received again.
+/// The time for running batches to finish when the gateway shuts down. Messages that are not
+/// processed by then are received again.
 const LAST: Duration = Duration::from_secs(4);
 
-/// A source as every gateway mirrors it: without what makes no difference to its reader, which is
-/// not replaced for that.
+/// A source as every gateway mirrors it. Fields that do not affect the reader are omitted, so
+/// changing them does not replace the reader.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Source {
     mapping: Arc<Mapping>,
@@ -82,7 +82,7 @@ impl Source {
     }
 }
 
-/// A mapping of the mirror.
+/// A mapping in the mirror.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(transparent)]
 struct Mirrored(Mapping);
@@ -99,7 +99,7 @@ impl Watched for Mirrored {
     }
 }
 
-/// A pipe of the mirror.
+/// A pipe in the mirror.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(transparent)]
 struct MirroredPipe(Pipe);
@@ -151,7 +151,7 @@ pub(crate) fn broker(
     }
 }
 
-/// Reads event sources until `stop`. A gateway that drains reads nothing.
+/// Reads event sources until `stop`. A draining gateway reads nothing.
 pub(crate) async fn run(events: Arc<Events>, stop: CancellationToken) {
     let sources = [Service::Sqs, Service::DynamoDb, Service::Kinesis];
     if !sources.iter().any(|source| events.services.has(*source)) {
@@ -179,7 +179,7 @@ pub(crate) async fn run(events: Arc<Events>, stop: CancellationToken) {
     }
     readers.take(&events, Vec::new());
     let last = async { while readers.tasks.join_next().await.is_some() {} };
-    // Other gateways take the mappings at once.
+    // Other gateways take over the mappings at once.
     let ending = async { tokio::join!(ask(&events, true), last) };
     let _ = tokio::time::timeout(LAST, ending).await;
     readers.tasks.shutdown().await;
@@ -212,14 +212,14 @@ struct Reader {
     source: (AccountId, Arc<Source>),
     stop: CancellationToken,
     /// The count of the mapping's batches. The next reader of the mapping continues the count,
-    /// because running batches are not ended.
+    /// because running batches are not aborted.
     slots: Arc<Count>,
 }
 
 /// The readers of this gateway, by the ids of their mappings.
 #[derive(Debug, Default)]
 struct Readers {
-    /// The gateways that read, by the leader's last word.
+    /// The gateways that read sources, as last reported by the leader.
     gateways: Vec<NodeId>,
     reading: BTreeMap<String, Reader>,
     tasks: JoinSet<()>,
@@ -239,8 +239,8 @@ impl Readers {
         all
     }
 
-    /// Reads these sources from now on, and no others. A reader that has to stop ends with the
-    /// batches that it has.
+    /// Reads these sources from now on, and no others. A reader that has to stop finishes its
+    /// current batches first.
     fn take(&mut self, events: &Arc<Events>, sources: Vec<(AccountId, Arc<Source>)>) {
         while self.tasks.try_join_next().is_some() {}
         let mut before = std::mem::take(&mut self.reading);
@@ -284,7 +284,7 @@ impl Readers {
                 let reader = stream::Stream::new(events, account, (own, broker), memory);
                 self.tasks.spawn(reader.run(count, stop.clone()));
             }
-            // Mappings find this reason themselves.
+            // Mappings detect this reason themselves.
             (_, Err(reason)) if own.pipe.is_some() => {
                 let receiver = Receiver::new(account, own);
                 let id = own.mapping.id.clone();

@@ -1,12 +1,12 @@
-//! The number of simultaneous receives of one reader. One receive after the other brings some
-//! dozens of batches a second. More receives are only for full queues, because several receives
-//! split the messages that one receive would have returned as one batch.
+//! The number of simultaneous receives of one reader. Sequential receives yield a few dozen batches
+//! a second. More receives are only for full queues, because several receives split the messages
+//! that one receive would have returned as one batch.
 
 use std::time::Duration;
 
 use hearth_aws_client::RECEIVED_MAX;
 
-/// The maximum number of receives. So many bring about a thousand batches a second.
+/// The maximum number of receives. This many yield about a thousand batches a second.
 const MOST: usize = 20;
 /// Bounds of the pause after a failed request to the queue or the function.
 pub(super) const PAUSE_MIN: Duration = Duration::from_secs(1);
@@ -34,7 +34,7 @@ impl Default for Polls {
 }
 
 impl Polls {
-    /// Notes a received batch. Its last receive returned `messages` messages, and `wanted` were
+    /// Records a received batch. Its last receive returned `messages` messages, and `wanted` were
     /// requested. This shows whether the queue has more. The number of messages in the batch does
     /// not: a batch of thousands may end by its window or its size though the queue is full.
     pub(super) fn on_batch(&mut self, messages: usize, wanted: usize, bytes: usize) {
@@ -50,7 +50,7 @@ impl Polls {
         };
     }
 
-    /// Notes a failed receive and its pause. Receives that began together fail together.
+    /// Records a failed receive and its pause. Receives that started together fail together.
     pub(super) fn on_failure(&mut self, pause: Duration) {
         self.most = 1;
         self.pause = (pause * 2).min(PAUSE_MAX);

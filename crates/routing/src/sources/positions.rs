@@ -16,9 +16,9 @@ use hearth_core::store::{
 use super::receiver::Receiver;
 use crate::events::Events;
 
-/// The documents of one answer.
+/// The number of documents per response page.
 const PAGE: usize = 500;
-/// The longest time to store a result. Readers go on without controllers.
+/// The timeout for storing a result. Readers continue without controllers.
 const SHOW_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A stored position with its revision.
@@ -35,7 +35,7 @@ pub(super) struct Positions<'a> {
 
 impl Positions<'_> {
     /// Stores the result of the last connection or batch, unless it is `shown` already. A result
-    /// that cannot be stored is left out, because the next one follows.
+    /// that cannot be stored is skipped, because the next one follows.
     pub(super) async fn show(&self, shown: &mut Option<Progress>, result: Progress) {
         if shown.as_ref() == Some(&result) {
             return;
@@ -82,7 +82,7 @@ impl Positions<'_> {
         }
     }
 
-    /// Stores the position in a shard, in the place of the known revision. `None` deletes it.
+    /// Stores the position in a shard, replacing the known revision. `None` deletes it.
     pub(super) async fn store(
         &self,
         shard: &str,

@@ -6,7 +6,7 @@
 //! ```
 //!
 //! Messages that the function did not process stay in the queue. They are hidden until the queue's
-//! visibility timeout ends, and are then received again. The queue's own redrive policy says how
+//! visibility timeout expires, and are then received again. The queue's own redrive policy says how
 //! often. A throttle does not count as one of these receives: the batch waits here for as long as
 //! it is hidden, and nothing more is received until the batch has its next run slot.
 
@@ -35,16 +35,16 @@ use super::receiver::{Found, Receiver, Sent};
 use crate::events::Events;
 use crate::events::run_slots::{RunSlot, RunSlots};
 
-/// The longest wait of the service for a message. A reader that must stop waits for the answer,
-/// because it may contain messages. When the gateway ends, there is little time for that.
+/// The long-poll duration. A reader that must stop waits for the response, because it may contain
+/// messages. On gateway shutdown there is little time for that.
 const POLL: Duration = Duration::from_secs(2);
-/// The number of simultaneous batches until it is known how many the function takes: "Lambda starts
-/// processing five batches at a time".
+/// The number of simultaneous batches until it is known how many the function accepts: "Lambda
+/// starts processing five batches at a time".
 const FIRST: u32 = 5;
 /// Bounds of the pause before a throttled batch is tried again.
 const RETRY_MIN: Duration = Duration::from_millis(100);
 const RETRY_MAX: Duration = Duration::from_secs(5);
-/// The time for which messages are hidden if the queue does not say: SQS's default.
+/// The visibility timeout if the queue reports none: SQS's default.
 const VISIBILITY_DEFAULT: Duration = Duration::from_secs(30);
 /// The attribute of a message with the trace of its sender.
 const TRACE: &str = "AWSTraceHeader";
@@ -60,15 +60,16 @@ pub(super) struct Reader {
     /// The count of the mapping's batches, including those of earlier readers.
     slots: Arc<Count>,
     run_slots: Arc<RunSlots>,
-    /// The count of batches that the function did not take and that wait for their next run slots.
+    /// The count of batches that the function did not accept and that wait for their next run
+    /// slots.
     refused: Arc<Count>,
-    /// The count of receives under way.
+    /// The count of receives in flight.
     polling: Arc<Count>,
     polls: Mutex<Polls>,
 }
 
 /// The resources of a batch in memory. The order of the fields matters: a reader that waits for
-/// room checks the slots.
+/// memory checks the slots.
 #[derive(Debug)]
 struct Held {
     _slot: Counted,
@@ -189,7 +190,7 @@ impl Reader {
             Ok(both) => both,
             Err(error) => {
                 drop((held, run_slot));
-                // The receive counts as under way until the pause ends, so there is no other one.
+                // The receive counts as in flight until the pause ends, so there is no other one.
                 self.pause(&error, pause, stop).await;
                 return;
             }
@@ -225,7 +226,7 @@ impl Reader {
     }
 
     /// Returns the next batch of messages that pass the filters. The batch may be empty. Nothing is
-    /// received for a function that cannot take a batch.
+    /// received for a function that cannot accept a batch.
     async fn batch(&self, stop: &CancellationToken) -> Result<(Found, Received), NoBatch> {
         let found = self.receiver.find(&self.events).await;
         let found = found.map_err(|_| NoBatch::NotInvocable)?;
@@ -304,8 +305,8 @@ impl Reader {
         }
     }
 
-    /// Returns the messages of a batch that do not continue a recursive loop. The others stay in the
-    /// queue until its redrive policy or the end of their time removes them.
+    /// Returns the messages of a batch that do not continue a recursive loop. The others stay in
+    /// the queue until its redrive policy or their expiry removes them.
     fn without_loops(&self, found: &Found, batch: Batch) -> Vec<(String, QueueMessage)> {
         let mut messages = batch.messages;
         let count = messages.len();
@@ -322,7 +323,7 @@ impl Reader {
         messages
     }
 
-    /// Runs one event until the function has taken it, or until its messages are about to become
+    /// Runs one event until the function has accepted it, or until its messages are about to become
     /// visible to other readers. Also returns whether the function has processed all of the
     /// messages.
     async fn invoke(
@@ -376,7 +377,7 @@ impl Reader {
         }
     }
 
-    /// Returns the number of seconds for which a batch that begins with `messages` messages waits
+    /// Returns the number of seconds for which a batch that starts with `messages` messages waits
     /// for more. The queue is asked only if the batch waits at all.
     async fn window_s(&self, found: &Found, messages: usize) -> u64 {
         let missing = self.rules.missing(messages, 0, self.rules.window_s, 0);
@@ -394,7 +395,7 @@ impl Reader {
         timeout.await.unwrap_or(VISIBILITY_DEFAULT)
     }
 
-    /// Deletes the processed messages from the queue. Returns whether these are all messages.
+    /// Deletes the processed messages from the queue. Returns whether that covers all messages.
     async fn settle(&self, found: &Found, messages: &[QueueMessage], response: &[u8]) -> bool {
         let ids: BTreeSet<&str> = messages.iter().map(|m| m.message_id.as_str()).collect();
         let failed = if self.rules.reports_failures {
@@ -426,8 +427,8 @@ impl Reader {
     }
 }
 
-/// Waits for the run slot of a batch that is not received yet. Refused batches that are already
-/// here have their run slots first, because each receive of a message brings it nearer to the
+/// Waits for the run slot of a batch that is not received yet. Rejected batches that are already
+/// here get their run slots first, because each receive of a message brings it nearer to the
 /// dead-letter queue.
 async fn next_slot(
     run_slots: &Arc<RunSlots>,
@@ -444,7 +445,7 @@ async fn next_slot(
     }
 }
 
-/// Waits for the next run slot of a refused batch.
+/// Waits for the next run slot of a rejected batch.
 async fn next_slot_of(run_slot: &mut RunSlot, pause: Duration) {
     tokio::time::sleep(pause).await;
     run_slot.wait().await;

@@ -4,7 +4,7 @@ use hearth_node::clock::ManualClock;
 
 use super::*;
 
-/// The function takes one batch at a time, and that one runs. Another batch was refused, and a
+/// The function accepts one batch at a time, and that one runs. Another batch was rejected, and a
 /// reader waits to receive a third.
 #[tokio::test]
 async fn nothing_is_received_before_what_was_refused_has_a_slot() {

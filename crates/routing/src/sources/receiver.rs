@@ -25,7 +25,7 @@ const PIPE_TIMEOUT_S: u32 = 10;
 /// The receiver of a source's events.
 #[derive(Debug)]
 pub(super) struct Receiver {
-    /// The account, and the name of the function. A pipe has a name in its place.
+    /// The account, and the name of the function. For a pipe, another name takes its place.
     pub(super) key: FunctionKey,
     function: FunctionRef,
     pipe: Option<Arc<Pipe>>,
@@ -100,7 +100,7 @@ impl Receiver {
         }
     }
 
-    /// Hands one event over, and waits for its end.
+    /// Delivers one event and waits for it to complete.
     pub(super) async fn run(
         &self,
         events: &Events,
@@ -155,7 +155,7 @@ impl Found {
         }
     }
 
-    /// Returns the longest run, in seconds.
+    /// Returns the maximum run time, in seconds.
     pub(super) fn timeout_s(&self) -> u32 {
         match self {
             Self::Function(found) => found.version.timeout_s,
@@ -174,7 +174,7 @@ impl Found {
         }
     }
 
-    /// Whether the receiver can take events now.
+    /// Whether the receiver can accept events now.
     pub(super) fn is_invocable(&self) -> bool {
         match self {
             Self::Function(run::Found { version, .. }) => {

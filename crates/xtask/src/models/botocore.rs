@@ -1,4 +1,4 @@
-//! The place and the version of the botocore package. This module reads files, and runs python3
+//! The location and the version of the botocore package. This module reads files, and runs python3
 //! only to ask for the path.
 
 use std::fs;

@@ -2,7 +2,7 @@
 //!
 //! A service has two generated files. `model.json` is AWS's model without its documentation, and
 //! `src/model.rs` has a type for each structure of an input or an output. Operations that Hearth
-//! does not have are in `model.json` by their name alone.
+//! does not implement are in `model.json` by name only.
 
 mod actions;
 mod botocore;

@@ -38,7 +38,7 @@ pub(crate) fn check_distinct<'a>(names: impl Iterator<Item = &'a str>) -> anyhow
     Ok(())
 }
 
-/// The spelling of most members of a service, which is serde's `rename_all`.
+/// The casing of most members of a service, which is serde's `rename_all`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Case {
     /// `logGroupName`.
@@ -48,7 +48,7 @@ pub(crate) enum Case {
 }
 
 impl Case {
-    /// Returns the spelling of most members of a model.
+    /// Returns the casing of most members of a model.
     pub(crate) fn of_most(model: &Source) -> Self {
         let members = model.shapes.values().flat_map(|shape| &shape.members.0);
         let capitals = members.map(|(name, _)| name.starts_with(|c: char| c.is_ascii_uppercase()));
@@ -61,7 +61,7 @@ impl Case {
         }
     }
 
-    /// Returns serde's word for the spelling.
+    /// Returns serde's name for the casing.
     pub(crate) fn rule(self) -> &'static str {
         match self {
             Self::Camel => "camelCase",

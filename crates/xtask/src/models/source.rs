@@ -9,7 +9,7 @@ use anyhow::{Context as _, ensure};
 use flate2::read::GzDecoder;
 use hearth_aws_protocol::model::source::{Operation, Reference, Source};
 
-/// The names of the operations that Hearth has.
+/// The names of the operations that Hearth implements.
 pub(crate) type Wanted = BTreeSet<String>;
 
 pub(crate) fn load(path: &Path) -> anyhow::Result<Source> {
@@ -89,7 +89,7 @@ pub(crate) fn reachable(model: &Source, is_root: impl Fn(Root) -> bool) -> BTree
     seen
 }
 
-/// The direction in which a structure travels.
+/// The direction of a structure: input or output.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Root {
     Input,

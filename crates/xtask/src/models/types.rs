@@ -64,7 +64,7 @@ fn imports(body: &str) -> String {
     out + "use serde::{Deserialize, Serialize};\n\n"
 }
 
-/// The directions in which a structure travels, and the spelling of its members.
+/// The directions (input, output) in which a structure is used, and the casing of its members.
 #[derive(Clone, Copy)]
 struct Wire {
     case: Case,

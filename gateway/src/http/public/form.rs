@@ -33,8 +33,8 @@ use crate::outside::xml::Element;
 use crate::outside::{self, encoded};
 use crate::platform;
 
-/// The most bytes that are read before the file. AWS allows 20 KB of fields; this includes their headers
-/// and the start of the file.
+/// The maximum number of bytes that are read before the file. AWS allows 20 KB of fields; this
+/// includes their headers and the start of the file.
 const FIELDS_MAX_BYTES: usize = 1 << 20;
 const FIELD_MAX_BYTES: usize = 20 << 10;
 const FIELDS_MAX: usize = 200;

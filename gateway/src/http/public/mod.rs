@@ -1,4 +1,4 @@
-//! Requests to S3 without a signature in their head: those that a bucket policy allows to everybody,
+//! Requests to S3 without a signature in their head: those that a bucket policy allows to everyone,
 //! upload forms (`form`) and static websites (`website`).
 
 pub(super) mod form;
@@ -23,7 +23,8 @@ pub(super) fn is_unsigned(parts: &Parts) -> bool {
     !parts.headers.contains_key(AUTHORIZATION) && !query.contains("X-Amz-Credential")
 }
 
-/// Whether a name follows S3's rules for new buckets, and is not the date that starts a path of Lambda.
+/// Whether a name follows S3's rules for new buckets, and is not the date that starts a Lambda
+/// path.
 pub(super) fn is_bucket_name(name: &str) -> bool {
     let is_valid = |byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'.');
     let is_date =
@@ -88,7 +89,7 @@ fn denied() -> ApiError {
     ApiError::access_denied("Access Denied")
 }
 
-/// The permissions of everybody, with the condition keys of one client.
+/// The permissions granted to everyone, with one client's condition keys.
 struct PublicPermissions(Facts);
 
 impl Judge for PublicPermissions {

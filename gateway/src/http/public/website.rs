@@ -17,7 +17,7 @@ use crate::outside::lookup;
 use crate::outside::s3::{Address, encoded_key};
 use crate::outside::website::{PageRequest, Website};
 
-/// The headers of a client that the request for an object gets.
+/// The client headers that are forwarded in the object request.
 const FORWARDED: [&str; 7] = [
     "if-match",
     "if-modified-since",

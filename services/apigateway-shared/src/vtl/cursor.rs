@@ -1,6 +1,6 @@
-//! A place in a text that is read from left to right.
+//! A cursor for scanning a text from left to right.
 
-/// The text and the byte that is next.
+/// The text and the current byte offset.
 #[derive(Clone, Debug)]
 pub(super) struct Cursor<'t> {
     text: &'t str,
@@ -12,12 +12,12 @@ impl<'t> Cursor<'t> {
         Self { text, at: 0 }
     }
 
-    /// Returns the byte that is next.
+    /// Returns the current byte offset.
     pub(super) fn at(&self) -> usize {
         self.at
     }
 
-    /// Returns the text that was read since a byte.
+    /// Returns the text consumed since byte offset `start`.
     pub(super) fn since(&self, start: usize) -> &'t str {
         &self.text[start..self.at]
     }
@@ -36,12 +36,12 @@ impl<'t> Cursor<'t> {
         next
     }
 
-    /// Moves over bytes that were looked at.
+    /// Skips bytes that were already peeked at.
     pub(super) fn skip(&mut self, bytes: usize) {
         self.at += bytes;
     }
 
-    /// Moves over an expected text, if it is next.
+    /// Consumes the expected text, if it is next.
     pub(super) fn eat(&mut self, expected: &str) -> bool {
         let found = self.rest().starts_with(expected);
         if found {
@@ -50,7 +50,7 @@ impl<'t> Cursor<'t> {
         found
     }
 
-    /// Moves over a word, if it is next and no longer word is.
+    /// Consumes a word, if it is next and not the prefix of a longer word.
     pub(super) fn eat_word(&mut self, word: &str) -> bool {
         let is_word = self
             .rest()
@@ -59,7 +59,7 @@ impl<'t> Cursor<'t> {
         !word.is_empty() && is_word && self.eat(word)
     }
 
-    /// Moves over the characters that belong to something, and returns them.
+    /// Consumes and returns the characters that satisfy the predicate.
     pub(super) fn take(&mut self, belongs: impl Fn(char) -> bool) -> &'t str {
         let rest = self.rest();
         let length = rest.find(|c| !belongs(c)).unwrap_or(rest.len());
@@ -67,7 +67,7 @@ impl<'t> Cursor<'t> {
         &rest[..length]
     }
 
-    /// Moves behind the next end mark and returns the text before it.
+    /// Advances past the next end delimiter and returns the text before it.
     pub(super) fn take_until(&mut self, end: &str) -> Option<&'t str> {
         let rest = self.rest();
         let length = rest.find(end)?;
@@ -79,7 +79,7 @@ impl<'t> Cursor<'t> {
         self.take(|c| matches!(c, ' ' | '\t' | '\n' | '\r'));
     }
 
-    /// Moves over blanks and the line's end, if nothing else is before the end.
+    /// Skips blanks and the line ending, if the rest of the line is blank.
     pub(super) fn skip_line_end(&mut self) {
         let rest = self.rest();
         let after = rest.trim_start_matches([' ', '\t']);

@@ -1,4 +1,4 @@
-//! Finds the values of references and expressions.
+//! Evaluates references and expressions.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use super::value::{Key, Value};
 use super::{Fault, methods};
 
 impl Render<'_> {
-    /// Returns the value of an expression. Only broken arithmetic is null.
+    /// Returns the value of an expression. Only invalid arithmetic yields null.
     pub(super) fn value(&mut self, expression: &Expression) -> Result<Value, Fault> {
         self.heap.spend(1)?;
         self.deeper()?;
@@ -36,8 +36,8 @@ impl Render<'_> {
         Ok(value)
     }
 
-    /// Whether a condition holds. Every value but `false` is true, even an empty text. Velocity
-    /// never takes a literal or a sum as true.
+    /// Whether a condition holds. Every value but `false` is true, even an empty string. Velocity
+    /// never treats a literal or a sum as true.
     pub(super) fn is_true(&mut self, condition: &Expression) -> Result<bool, Fault> {
         self.heap.spend(1)?;
         Ok(match condition {
@@ -63,7 +63,7 @@ impl Render<'_> {
         })
     }
 
-    /// Returns the value of a reference. AWS makes the empty string of a missing value: `$missing`
+    /// Returns the value of a reference. AWS treats a missing value as the empty string: `$missing`
     /// prints nothing, is equal to `""`, and is true in `#if`.
     /// <https://github.com/dherault/serverless-offline/issues/50>
     pub(super) fn reference(&mut self, reference: &Reference) -> Result<Value, Fault> {
@@ -74,7 +74,7 @@ impl Render<'_> {
         })
     }
 
-    /// Goes the steps of a reference, and stops at a missing value.
+    /// Follows the steps of a reference, and stops at a missing value.
     fn walk(&mut self, reference: &Reference, steps: &[Step]) -> Result<Value, Fault> {
         self.at = reference.at;
         let mut value = self.variable(&reference.name);
@@ -131,7 +131,7 @@ impl Render<'_> {
         }
     }
 
-    /// Returns values for arguments and collections, where a block is its text.
+    /// Evaluates arguments and collection elements. Blocks are rendered to text.
     pub(super) fn settled(&mut self, expressions: &[Expression]) -> Result<Vec<Value>, Fault> {
         self.heap
             .memory
@@ -171,13 +171,13 @@ impl Render<'_> {
         Ok(Value::Map(map))
     }
 
-    /// Returns the whole numbers between two bounds, upwards or downwards.
+    /// Returns the integers between two bounds, ascending or descending.
     fn range(&mut self, first: &Value, last: &Value) -> Result<Value, Fault> {
         let (Value::Int(first), Value::Int(last)) = (first, last) else {
             return Ok(Value::Null);
         };
         let length = first.abs_diff(*last).saturating_add(1);
-        // No rendering has the work for more entries, so a larger number need not be exact.
+        // A larger range exceeds the work budget anyway, so its length need not be exact.
         let length = u32::try_from(length).unwrap_or(u32::MAX);
         self.heap.spend_copies(length as usize)?;
         let items = if first <= last {
@@ -188,7 +188,7 @@ impl Render<'_> {
         self.heap.new_list(items)
     }
 
-    /// Applies the operators of one rank from left to right.
+    /// Applies the operators of one precedence level from left to right.
     fn chain(
         &mut self,
         first: &Expression,
@@ -201,7 +201,7 @@ impl Render<'_> {
         if is_logic {
             let mut is_true = self.is_true(first)?;
             for (operator, other) in others {
-                // The right side counts only where it can change the result.
+                // Short-circuit: the right side is evaluated only if it can change the result.
                 if is_true == (*operator == Operator::And) {
                     is_true = self.is_true(other)?;
                 }
@@ -266,7 +266,7 @@ fn order(left: &Value, right: &Value) -> Option<std::cmp::Ordering> {
     }
 }
 
-/// Calculates with numbers. Other values and a division by zero give null.
+/// Applies an arithmetic operator. Other values and a division by zero give null.
 fn calculate(left: &Value, operator: Operator, right: &Value) -> Result<Value, Fault> {
     if let (Value::Int(left), Value::Int(right)) = (left, right) {
         let divides = matches!(operator, Operator::Divide | Operator::Remainder);

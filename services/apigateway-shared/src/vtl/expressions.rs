@@ -1,4 +1,4 @@
-//! Reads references and expressions.
+//! Parses references and expressions.
 
 use super::cursor::Cursor;
 use super::parse::Parser;
@@ -6,7 +6,7 @@ use super::syntax::{Expression, OPERATORS, Reference, Step};
 use super::{Fault, NAME_MAX, deeper};
 
 impl Parser<'_, '_> {
-    /// Reads `$name`, `$!name` or `${name}` with its steps. Other text at `$` is not a reference,
+    /// Parses `$name`, `$!name` or `${name}` with its steps. Other text at `$` is not a reference,
     /// and the cursor stays before it.
     pub(super) fn reference(&mut self) -> Result<Option<Reference>, Fault> {
         let at = self.at();
@@ -54,7 +54,7 @@ impl Parser<'_, '_> {
         Ok(Some(Step::Field(name.into())))
     }
 
-    /// Reads values between commas, to the end mark.
+    /// Parses comma-separated values up to the end delimiter.
     fn operands(&mut self, end: &str) -> Result<Vec<Expression>, Fault> {
         let mut operands = Vec::new();
         self.cursor.skip_spaces();
@@ -72,7 +72,7 @@ impl Parser<'_, '_> {
         Ok(operands)
     }
 
-    /// Moves over a name without `$`, for example `null`. Velocity takes it as a missing value.
+    /// Consumes a name without `$`, for example `null`. Velocity treats it as a missing value.
     fn plain_word(&mut self) -> Option<&str> {
         let mut ahead = self.cursor.clone();
         let word = identifier(&mut ahead)?;
@@ -90,7 +90,7 @@ impl Parser<'_, '_> {
         Ok(expression)
     }
 
-    /// Reads operators of one rank, and those that bind tighter.
+    /// Parses operators of one precedence level, and those that bind tighter.
     fn chain(&mut self, rank: usize) -> Result<Expression, Fault> {
         let Some(operators) = OPERATORS.get(rank) else {
             return self.unary();
@@ -138,7 +138,7 @@ impl Parser<'_, '_> {
         })
     }
 
-    /// Reads a value without operators. Velocity allows no others as arguments and in lists.
+    /// Parses a value without operators. Velocity allows no others as arguments and in lists.
     pub(super) fn operand(&mut self) -> Result<Expression, Fault> {
         self.cursor.skip_spaces();
         self.depth = deeper(self.depth).map_err(|fault| fault.at(self.at()))?;
@@ -214,7 +214,7 @@ impl Parser<'_, '_> {
         int.or_else(|_| text.parse().map(Expression::Float)).ok()
     }
 
-    /// Reads a text in quotes. A doubled quote stands for one; a backslash escapes no quote.
+    /// Parses a quoted string. A doubled quote stands for one; a backslash escapes no quote.
     fn quoted(&mut self, quote: char) -> Result<Expression, Fault> {
         let at = self.at();
         self.cursor.next();
@@ -247,13 +247,13 @@ impl Parser<'_, '_> {
     }
 }
 
-/// Whether a character can be the first behind a method's parenthesis. Before others, the
-/// parenthesis is text.
+/// Whether a character can follow a method's opening parenthesis. Before any other, the parenthesis
+/// is plain text.
 fn begins_arguments(c: char) -> bool {
     c.is_ascii_alphanumeric() || c.is_ascii_whitespace() || "_$\"'[{-.)".contains(c)
 }
 
-/// Reads a name that begins with a letter or an underscore.
+/// Parses a name that starts with a letter or an underscore.
 fn identifier<'t>(cursor: &mut Cursor<'t>) -> Option<&'t str> {
     let starts = |c: char| c.is_ascii_alphabetic() || c == '_';
     cursor.peek().filter(|c| starts(*c))?;

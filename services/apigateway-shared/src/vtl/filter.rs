@@ -159,7 +159,7 @@ fn operand(cursor: &mut Cursor<'_>, depth: usize) -> Result<Operand, Fault> {
     Ok(operand)
 }
 
-/// Reads a text in quotes, if one is next.
+/// Parses a quoted string, if one is next.
 pub(super) fn quoted(cursor: &mut Cursor<'_>) -> Result<Option<String>, Fault> {
     let Some(quote @ ('\'' | '"')) = cursor.peek() else {
         return Ok(None);
@@ -241,7 +241,7 @@ fn value(
     }))
 }
 
-/// Compares two values. A missing value is equal to none, not even to `null`.
+/// Compares two values. A missing value equals nothing, not even to `null`.
 fn compare(
     heap: &Heap,
     left: Option<&Value>,

@@ -31,16 +31,16 @@ const PASS_THROUGH_MIN_BYTES: usize = 256 << 10;
 #[derive(Debug)]
 pub(super) struct Input<'a> {
     body: &'a str,
-    /// The payload as a value, as soon as the template asked for it.
+    /// The payload as a value, created on first use.
     text: Option<Value>,
     /// The maps `path`, `querystring` and `header`.
     parameters: Value,
-    /// The payload as JSON, as soon as the template asked for it.
+    /// The payload as JSON, parsed on first use.
     document: Option<Value>,
 }
 
 impl<'a> Input<'a> {
-    /// An empty payload is `{}` to a template.
+    /// Templates see an empty payload as `{}`.
     pub(super) fn new(body: &'a str, parameters: Value) -> Self {
         let body = if body.is_empty() { "{}" } else { body };
         Self {
@@ -143,7 +143,7 @@ pub(super) fn util(heap: &mut Heap, name: &str, arguments: &[Value]) -> Result<V
     };
     let text = heap.print(argument)?;
     heap.spend_text(text.len().saturating_mul(2))?;
-    // A character that is escaped takes up to six bytes, and `urlEncode` makes a second copy.
+    // A character that is escaped takes up to six bytes, and `urlEncode` creates a second copy.
     if matches!(name, "escapeJavaScript" | "urlEncode") {
         let escaped = text.bytes().filter(|byte| !byte.is_ascii_alphanumeric());
         let escaped = escaped.filter(|byte| name == "urlEncode" || !(b' '..=b'~').contains(byte));
@@ -167,7 +167,7 @@ pub(super) fn util(heap: &mut Heap, name: &str, arguments: &[Value]) -> Result<V
     heap.new_text(&new)
 }
 
-/// Decodes base64 of both alphabets, with line ends or without.
+/// Decodes base64 in either alphabet, with or without line breaks.
 fn decode(text: &str) -> Result<String, Fault> {
     let standard: String = text
         .chars()

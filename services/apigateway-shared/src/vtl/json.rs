@@ -1,8 +1,8 @@
-//! Reads and writes JSON as the Java library json-smart does. The recorded answers of AWS have its
-//! texts, for example `{a=[{"b":1}]}` for a list in a map.
+//! Reads and writes JSON as the Java library json-smart does. Responses recorded from AWS show its
+//! formatting, for example `{a=[{"b":1}]}` for a list in a map.
 //!
-//! The reader is permissive. A payload that is no JSON is one text, so `$input.json('$')` puts a
-//! form like `a=1&b=2` in quotes. Names and texts may have single quotes or none.
+//! The reader is permissive. A payload that is not JSON is a single string, so `$input.json('$')`
+//! puts a form like `a=1&b=2` in quotes. Names and strings may have single quotes or none.
 
 use indexmap::IndexMap;
 
@@ -35,7 +35,7 @@ impl Reader<'_, '_> {
         Fault::new(text)
     }
 
-    /// Reads a value. A text without quotes goes to one of the characters in `ends`.
+    /// Parses a value. An unquoted string extends to one of the characters in `ends`.
     fn value(&mut self, ends: &[char], depth: usize) -> Result<Value, Fault> {
         let depth = deeper(depth)?;
         self.cursor.skip_spaces();
@@ -95,7 +95,7 @@ impl Reader<'_, '_> {
         Ok(Value::Map(map))
     }
 
-    /// Moves over spaces and commas. More commas than needed are no error.
+    /// Skips spaces and commas. Extra commas are allowed.
     fn skip_commas(&mut self) {
         self.cursor.take(|c| c == ',' || c.is_ascii_whitespace());
     }
@@ -121,7 +121,7 @@ impl Reader<'_, '_> {
         Ok(text)
     }
 
-    /// Reads the rest of an escape as a unit of UTF-16. An unknown escape stands for nothing.
+    /// Parses the rest of an escape as a UTF-16 code unit. An unknown escape yields nothing.
     fn escape(&mut self) -> Result<Option<u16>, Fault> {
         let escaped = self.cursor.next().ok_or_else(|| self.fault())?;
         let code = match escaped {
@@ -144,7 +144,7 @@ impl Reader<'_, '_> {
     }
 }
 
-/// Returns the value of a text without quotes.
+/// Returns the value of an unquoted token.
 fn plain(heap: &Heap, text: &str) -> Result<Value, Fault> {
     let text = text.trim();
     let digits = text.strip_prefix('-').unwrap_or(text);

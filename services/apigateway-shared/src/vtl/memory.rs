@@ -1,4 +1,4 @@
-//! The memory of one rendering.
+//! Memory accounting for one rendering.
 //!
 //! Lists and maps stay until the rendering ends. Long texts are freed earlier: a loop that appends
 //! to a text builds many copies and holds one. So they are tracked, and count only while in use.
@@ -10,7 +10,7 @@ use super::Fault;
 
 /// Shorter texts are not tracked. The charge for the entry that holds one covers it.
 const TRACKED_MIN_BYTES: usize = 48;
-/// Bytes of a tracked text besides its content.
+/// The overhead of a tracked string, in bytes.
 const TEXT_BYTES: usize = 64;
 
 #[derive(Debug)]
@@ -18,7 +18,7 @@ pub(super) struct Memory {
     limit: usize,
     used: Cell<usize>,
     texts: RefCell<Vec<Arc<str>>>,
-    /// The number of texts that collections of unused ones have visited.
+    /// The number of strings that garbage collection has visited so far.
     visited: Cell<usize>,
 }
 

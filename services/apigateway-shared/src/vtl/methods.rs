@@ -105,7 +105,7 @@ pub(super) fn put(heap: &mut Heap, map: MapId, key: Key, value: Value) -> Result
     Ok(old.unwrap_or(Value::Null))
 }
 
-/// Returns the place of a position. Negative positions count from the end.
+/// Converts a position to an index. Negative positions count from the end.
 fn place(position: i128, length: usize) -> Option<usize> {
     let from_start = if position < 0 {
         position.saturating_add(length as i128)

@@ -1,15 +1,15 @@
 //! Mapping templates of API Gateway, in Velocity Template Language (VTL) 1.7.
 //!
-//! `Template::parse` reads a template, and `Template::render` applies it to one request. Both are
-//! pure functions with limits, so a hostile template ends with an error.
+//! `Template::parse` parses a template, and `Template::render` applies it to one request. Both are
+//! pure functions with limits, so a hostile template fails with an error.
 //!
-//! - `parse` and `expressions` read text into the tree of `syntax`.
+//! - `parse` and `expressions` parse text into the tree of `syntax`.
 //! - `render` and `evaluate` run the tree. The methods of strings, lists and maps are in `methods`.
 //! - `memory` counts the bytes that a rendering holds.
 //! - `functions` has `$input` and `$util`. `json` reads and writes JSON, and `path` is JSONPath.
 //!
 //! AWS runs Apache Velocity with two changes that this module has too. A reference without a value
-//! is the empty string, so `#if($missing)` is true. A loop ends after 1,000 rounds.
+//! is the empty string, so `#if($missing)` is true. A loop stops after 1,000 iterations.
 
 mod cursor;
 mod evaluate;
@@ -38,20 +38,21 @@ use serde_json::{Map, Value};
 use syntax::{Block, Macro};
 use value::Heap;
 
-/// Bytes of a template. AWS: "Mapping template size: 300 KB".
+/// The maximum template size, in bytes. AWS: "Mapping template size: 300 KB".
 /// <https://docs.aws.amazon.com/apigateway/latest/developerguide/api-gateway-execution-service-limits-table.html>
 const TEMPLATE_MAX: usize = 300 * 1024;
-/// The most references and directives of a template. Each takes up to 300 bytes when parsed.
+/// The maximum number of references and directives in a template. Each takes up to 300 bytes when
+/// parsed.
 const MARKS_MAX: usize = 25_000;
-/// Bytes of a name in a template. Names are hashed at each use.
+/// The maximum length of a name, in bytes. Names are hashed at each use.
 const NAME_MAX: usize = 256;
-/// The work that one rendering may do, besides 1 for each byte of the payload. A step costs 1, an
-/// entry of a collection 8, and 8 bytes of text 1. An endless template ends within a second.
+/// The work budget of one rendering, plus 1 for each byte of the payload. A step costs 1, an entry
+/// of a collection 8, and 8 bytes of text 1. An endless template stops within a second.
 const WORK_MAX: usize = 5_000_000;
-/// Levels of blocks, expressions, calls and collections inside one another.
+/// The maximum nesting depth of blocks, expressions, calls and collections.
 const DEPTH_MAX: usize = 60;
 
-/// A template that was read. It can render any number of requests.
+/// A parsed template. It can render any number of requests.
 #[derive(Debug)]
 pub struct Template {
     text: String,
@@ -59,12 +60,12 @@ pub struct Template {
     macros: BTreeMap<String, Macro>,
 }
 
-/// The data that a template can ask for.
+/// The request data available to a template.
 #[derive(Clone, Copy, Debug)]
 pub struct Request<'a> {
     /// The payload, as text.
     pub body: &'a str,
-    /// The values of the path's parameters.
+    /// The path parameter values.
     pub path: &'a Map<String, Value>,
     /// The first value of each parameter of the query.
     pub query: &'a Map<String, Value>,
@@ -82,7 +83,7 @@ pub struct Request<'a> {
 pub struct Rendered {
     /// The new payload.
     pub text: String,
-    /// The settings that the template made in `$context`.
+    /// The overrides that the template set in `$context`.
     pub overrides: Overrides,
 }
 
@@ -95,14 +96,14 @@ pub struct Overrides {
     pub response: Map<String, Value>,
 }
 
-/// A template that cannot be read or rendered.
+/// An error from parsing or rendering a template.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Broken {
-    /// The reason, without the place.
+    /// The reason, without the position.
     pub message: String,
-    /// The line in the template, from 1.
+    /// The line in the template, 1-based.
     pub line: usize,
-    /// The character in the line, from 1.
+    /// The column in characters, 1-based.
     pub column: usize,
 }
 
@@ -120,7 +121,7 @@ impl fmt::Display for Broken {
 impl std::error::Error for Broken {}
 
 impl Template {
-    /// Reads a template.
+    /// Parses a template.
     pub fn parse(text: &str) -> Result<Self, Broken> {
         let mut macros = BTreeMap::new();
         let nodes = parse::template(text, &mut macros, None);
@@ -171,7 +172,7 @@ impl Overrides {
     }
 }
 
-/// An error inside the module, with its byte in the template as soon as that is known.
+/// An internal error, with its byte offset in the template once that is known.
 #[derive(Debug)]
 struct Fault {
     message: String,
@@ -192,7 +193,7 @@ impl Fault {
         }
     }
 
-    /// Adds the place, unless an inner place is known.
+    /// Adds the position, unless a more specific one is already set.
     fn at(mut self, at: usize) -> Self {
         self.at.get_or_insert(at);
         self
@@ -209,7 +210,7 @@ impl Fault {
     }
 }
 
-/// Returns the next level, or an error where the levels end.
+/// Returns the next nesting depth, or an error at the limit.
 fn deeper(depth: usize) -> Result<usize, Fault> {
     if depth >= DEPTH_MAX {
         return Err(Fault::new(format!(

@@ -1,4 +1,4 @@
-//! Reads text and directives.
+//! Parses text and directives.
 //!
 //! The rules are those of Velocity 1.7's grammar (`src/parser/Parser.jjt` in Apache's repository).
 //! That grammar decides which spaces and line ends belong to a directive and are not printed.
@@ -16,11 +16,11 @@ const DIRECTIVES: [&str; 14] = [
     "evaluate", "include", "parse", "literal",
 ];
 
-/// Characters that can begin more than text.
+/// Characters that can start something other than plain text.
 const SPECIAL: [char; 3] = ['$', '#', '\\'];
 
-/// Reads a whole template. Its macros are added to `macros`. A text that is no file of its own has
-/// the byte of its origin in all places.
+/// Parses a whole template. Its macros are added to `macros`. For an embedded text, all positions
+/// are the byte offset of its origin.
 pub(super) fn template(
     text: &str,
     macros: &mut BTreeMap<String, Macro>,
@@ -46,13 +46,13 @@ pub(super) fn template(
 pub(super) struct Parser<'t, 'm> {
     pub(super) cursor: Cursor<'t>,
     pub(super) macros: &'m mut BTreeMap<String, Macro>,
-    /// Levels of blocks and expressions around the cursor.
+    /// The nesting depth of blocks and expressions at the cursor.
     pub(super) depth: usize,
-    /// The byte of the template at which a text in quotes begins, while that text is read.
+    /// While a quoted string is being parsed, its byte offset in the template.
     pub(super) origin: Option<usize>,
 }
 
-/// The end of a block.
+/// What terminates a block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Ending {
     Text,
@@ -78,7 +78,7 @@ impl Parser<'_, '_> {
         Fault::new(message).at(self.at())
     }
 
-    /// Returns the byte in the template.
+    /// Returns the byte offset in the template.
     pub(super) fn at(&self) -> usize {
         self.origin.unwrap_or_else(|| self.cursor.at())
     }
@@ -123,7 +123,7 @@ impl Parser<'_, '_> {
         }
     }
 
-    /// Moves over `#set(`. Blanks before it belong to it, unless other text is before them.
+    /// Consumes `#set(`. Blanks before it belong to it, unless other text is before them.
     fn eat_set(&mut self) -> bool {
         let mut ahead = self.cursor.clone();
         ahead.take(|c| matches!(c, ' ' | '\t'));
@@ -147,7 +147,7 @@ impl Parser<'_, '_> {
         Ok(Node::Set(target, value))
     }
 
-    /// Reads the parenthesis that ends a directive, with the line's end.
+    /// Consumes a directive's closing parenthesis and the line ending.
     fn close(&mut self) -> Result<(), Fault> {
         self.expect(")")?;
         self.cursor.skip_line_end();
@@ -201,7 +201,7 @@ impl Parser<'_, '_> {
         Ok(())
     }
 
-    /// Reads a comment, a directive or plain text at `#`. Returns the ending of the block, if the
+    /// Parses a comment, a directive or plain text at `#`. Returns the block terminator, if the
     /// directive is one.
     fn hash(&mut self, nodes: &mut Vec<Node>) -> Result<Option<Ending>, Fault> {
         let start = self.cursor.at();
@@ -337,7 +337,7 @@ impl Parser<'_, '_> {
         Ok(())
     }
 
-    /// Moves over spaces and commas between arguments.
+    /// Skips spaces and commas between arguments.
     fn skip_separators(&mut self) {
         self.cursor
             .take(|c| matches!(c, ' ' | '\t' | '\n' | '\r' | ','));

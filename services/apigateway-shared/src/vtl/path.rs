@@ -11,7 +11,7 @@ use super::filter::{self, Filter};
 use super::value::{Heap, Key, List, Value};
 use super::{Fault, deeper};
 
-/// Bytes of a path. A path may come from the request.
+/// The maximum path length, in bytes. A path may come from the request.
 const PATH_MAX: usize = 8 << 10;
 
 #[derive(Debug)]
@@ -29,7 +29,7 @@ pub(super) enum Token {
     Slice(Option<i64>, Option<i64>),
     /// `.*` or `[*]`
     All,
-    /// `..`, before the token that is looked for at all levels
+    /// `..`, before the token that is searched for at all levels
     Deep,
     /// `[?(...)]`
     Where(Filter),
@@ -79,7 +79,7 @@ impl Path {
         Err(Fault::new(message))
     }
 
-    /// Reads the steps of a path behind `$` or `@`, as far as they go.
+    /// Parses as many path steps as follow `$` or `@`.
     pub(super) fn read(cursor: &mut Cursor<'_>, depth: usize) -> Result<Self, Fault> {
         let depth = deeper(depth)?;
         let mut tokens = Vec::new();
@@ -217,7 +217,7 @@ fn step(
     Ok(())
 }
 
-/// Returns the place in a list of a length. Negative numbers count from the end.
+/// Converts a position to an index in a list of this length. Negative numbers count from the end.
 fn index(position: i64, length: usize) -> Option<usize> {
     match usize::try_from(position) {
         Ok(position) => Some(position),
@@ -235,7 +235,7 @@ fn children(heap: &Heap, value: &Value) -> Result<Vec<Value>, Fault> {
     Ok(children)
 }
 
-/// Adds a value and all values inside it, each before those that it contains.
+/// Adds a value and all its descendants, in pre-order.
 fn descend(heap: &Heap, value: &Value, next: &mut Vec<Value>) -> Result<(), Fault> {
     let mut waiting = vec![value.clone()];
     while let Some(value) = waiting.pop() {
@@ -248,7 +248,7 @@ fn descend(heap: &Heap, value: &Value, next: &mut Vec<Value>) -> Result<(), Faul
     Ok(())
 }
 
-/// Reads a name behind a dot. `None` is the end of the path.
+/// Parses a name after a dot. `None` is the end of the path.
 fn name(cursor: &mut Cursor<'_>) -> Option<Token> {
     if cursor.eat("*") {
         return Some(Token::All);

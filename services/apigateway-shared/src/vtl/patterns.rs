@@ -8,10 +8,11 @@ use hearth_core::bounded::java::JavaRegex;
 use super::Fault;
 use super::memory::Memory;
 
-/// Work for compiling a pattern, which may take a millisecond, and more for each of its positions.
+/// The base work for compiling a pattern, which may take a millisecond. Each pattern position adds
+/// more.
 const COMPILING: usize = 20_000;
 const COMPILING_POSITION: usize = 500;
-/// Bytes of a compiled pattern with its caches, and more for each of its positions.
+/// The base size in bytes of a compiled pattern with its caches. Each pattern position adds more.
 const PATTERN_BYTES: usize = 32 << 10;
 const POSITION_BYTES: usize = 2 << 10;
 
@@ -20,7 +21,7 @@ const POSITION_BYTES: usize = 2 << 10;
 pub(super) struct Patterns(HashMap<String, Arc<JavaRegex>>);
 
 impl Patterns {
-    /// Returns the pattern, and the work for using it on a text of a length.
+    /// Returns the compiled pattern, and the work for matching it against a text of this length.
     pub(super) fn get(
         &mut self,
         java: &str,

@@ -10,10 +10,10 @@ use super::syntax::{Block, Call, Expression, Macro, Node};
 use super::value::{Heap, Key, MapId, Value};
 use super::{Fault, Overrides, Rendered, Request, deeper, json, methods, parse};
 
-/// Rounds of a loop. AWS: "Number of iterations in a #foreach ... #end loop in mapping templates:
-/// 1000". The loop ends there without an error.
+/// The maximum iterations of a loop. AWS: "Number of iterations in a #foreach ... #end loop in
+/// mapping templates: 1000". The loop stops there without an error.
 const ROUNDS_MAX: usize = 1_000;
-/// Bytes of the result. AWS: "Payload size: 10 MB".
+/// The maximum output size, in bytes. AWS: "Payload size: 10 MB".
 const OUTPUT_MAX: usize = 10 << 20;
 
 /// Bytes of a parsed template for each byte of its text, in a dense template.
@@ -24,9 +24,9 @@ pub(super) struct Render<'a> {
     pub(super) heap: Heap,
     pub(super) input: Input<'a>,
     pub(super) variables: HashMap<Arc<str>, Value>,
-    /// Levels of blocks and expressions that are being run.
+    /// The current nesting depth of blocks and expressions.
     pub(super) depth: usize,
-    /// The byte of the template at which the last reference is. Errors are reported there.
+    /// The byte offset of the last reference in the template. Errors are reported there.
     pub(super) at: usize,
     macros: &'a BTreeMap<String, Macro>,
     loops: Vec<Round>,
@@ -34,19 +34,19 @@ pub(super) struct Render<'a> {
     is_stopped: bool,
 }
 
-/// The current round of a loop.
+/// The current iteration of a loop.
 #[derive(Debug)]
 struct Round {
     index: usize,
-    /// Items of the list, of which no more than 1,000 have a round.
+    /// The length of the list. At most 1,000 items are iterated.
     length: usize,
 }
 
-/// The way on after a node.
+/// The control flow after a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Flow {
     Next,
-    /// The loop with this number of loops around it ends, or the innermost one.
+    /// Exits the loop at this nesting depth, or the innermost one.
     Break(Option<usize>),
     Stop,
 }
@@ -99,7 +99,7 @@ pub(super) fn template(
     Ok(Rendered { text, overrides })
 }
 
-/// Makes `$context`, with the maps that a template sets overrides in.
+/// Builds `$context`, with the maps that a template sets overrides in.
 fn context(heap: &mut Heap, data: &serde_json::Value) -> Result<MapId, Fault> {
     let context = part(heap, None, data)?;
     let parts: [(&str, &[&str]); 2] = [
@@ -115,7 +115,7 @@ fn context(heap: &mut Heap, data: &serde_json::Value) -> Result<MapId, Fault> {
     Ok(context)
 }
 
-/// Returns the map of a name in another map, and makes it if there is none.
+/// Returns the nested map with this name, creating it if needed.
 fn part(
     heap: &mut Heap,
     place: Option<(MapId, &str)>,
@@ -148,7 +148,8 @@ fn member(
 }
 
 impl Render<'_> {
-    /// Counts a level. The caller takes it back, except after an error, which ends everything.
+    /// Increments the nesting depth. The caller decrements it, except after an error, which aborts
+    /// the rendering.
     pub(super) fn deeper(&mut self) -> Result<(), Fault> {
         self.depth = deeper(self.depth)?;
         Ok(())
@@ -282,7 +283,7 @@ impl Render<'_> {
         })
     }
 
-    /// Gives a variable its earlier value back.
+    /// Restores a variable's previous value.
     fn restore(&mut self, name: &Arc<str>, before: Option<Value>) {
         match before {
             Some(value) => self.variables.insert(name.clone(), value),

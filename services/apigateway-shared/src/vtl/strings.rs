@@ -43,7 +43,7 @@ pub(super) fn call(
     }
 }
 
-/// Answers questions about a text.
+/// Runs the string methods that only inspect the string.
 fn ask(text: &str, name: &str, arguments: &[Value]) -> Result<Option<Value>, Fault> {
     let place =
         |byte: Option<usize>| Value::Int(byte.map_or(-1, |byte| units(&text[..byte]) as i128));
@@ -76,7 +76,7 @@ fn ask(text: &str, name: &str, arguments: &[Value]) -> Result<Option<Value>, Fau
     }))
 }
 
-/// Makes a new text from a text.
+/// Runs the string methods that return a new string.
 fn change(
     heap: &mut Heap,
     text: &str,
@@ -221,7 +221,7 @@ fn units(text: &str) -> usize {
     text.encode_utf16().count()
 }
 
-/// Returns the byte of a position, which may be the text's end.
+/// Converts a position to a byte offset, which may be the end of the text.
 fn byte(text: &str, position: i128) -> Option<usize> {
     let position = usize::try_from(position).ok()?;
     if text.is_ascii() {
@@ -244,7 +244,8 @@ fn outside(position: i128, text: &str) -> Fault {
     ))
 }
 
-/// Compares two texts as Java does: the difference of the first other units, or of the lengths.
+/// Compares two strings as Java does: the difference of the first differing code units, or of the
+/// lengths.
 fn order(a: &str, b: &str) -> Value {
     let other = a.encode_utf16().zip(b.encode_utf16()).find(|(a, b)| a != b);
     Value::Int(match other {

@@ -1,6 +1,6 @@
 //! The tree of a template.
 //!
-//! Operators of the same rank are one flat `Chain`, so a long sum is not a deep tree.
+//! Operators of the same precedence are one flat `Chain`, so a long sum is not a deep tree.
 
 use std::sync::Arc;
 
@@ -19,19 +19,19 @@ pub(super) enum Node {
     If(Vec<(Expression, Block)>, Option<Block>),
     /// `#foreach($name in list)`.
     ForEach(Arc<str>, Expression, Block),
-    /// `#define($name)`: the block is rendered anew wherever the name is printed.
+    /// `#define($name)`: the block is rendered again wherever the name is printed.
     Define(Arc<str>, Block),
     /// `#name(arguments)`.
     Call(Call),
     /// `#evaluate(text)`: the value is a template.
     Evaluate(Expression),
-    /// `#break`, possibly with the loop that ends.
+    /// `#break`, optionally with the loop to exit.
     Break(Option<Expression>),
     /// `#stop`.
     Stop,
 }
 
-/// The use of a macro.
+/// A macro call.
 #[derive(Debug)]
 pub(super) struct Call {
     pub(super) name: String,
@@ -54,7 +54,7 @@ pub(super) struct Macro {
 pub(super) struct Reference {
     pub(super) name: Arc<str>,
     pub(super) steps: Vec<Step>,
-    /// The byte in the template.
+    /// The byte offset in the template.
     pub(super) at: usize,
 }
 
@@ -82,7 +82,7 @@ pub(super) enum Expression {
     Range(Box<(Expression, Expression)>),
     Map(Vec<(Expression, Expression)>),
     Not(Box<Expression>),
-    /// The first value, then operators of one rank with their right sides.
+    /// The first value, then operators of one precedence level with their right sides.
     Chain(Box<Expression>, Vec<(Operator, Expression)>),
 }
 
@@ -103,8 +103,8 @@ pub(super) enum Operator {
     Remainder,
 }
 
-/// The operators by rank, with the two ways to write them. Those that bind tightest are last.
-/// A sign comes before another that it begins with.
+/// The operators by precedence, each with its two spellings. Those that bind tightest are last. A
+/// symbol is listed before any symbol that is its prefix.
 pub(super) const OPERATORS: [&[(&str, &str, Operator)]; 6] = [
     &[("||", "or", Operator::Or)],
     &[("&&", "and", Operator::And)],

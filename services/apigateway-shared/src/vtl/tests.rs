@@ -48,7 +48,7 @@ fn check(cases: &[(&str, &str)]) {
     }
 }
 
-/// Answers that were recorded at AWS: `test_input_path_template_formatting` and
+/// Responses recorded from AWS: `test_input_path_template_formatting` and
 /// `test_input_body_formatting` in LocalStack's tests.
 #[test]
 fn payloads_print_as_at_aws() {
@@ -264,7 +264,7 @@ fn input_and_util_work() {
     ]);
 }
 
-/// A form is one text to `$input.json('$')`, which templates use to pass it on.
+/// A form is a single string to `$input.json('$')`, which templates use to forward it.
 #[test]
 fn payloads_are_read_permissively() {
     for (body, expected) in [
@@ -335,7 +335,7 @@ fn json_paths_find_values() {
     }
 }
 
-/// The template of a response sees the overrides that the request's template made.
+/// The template of a response sees the overrides that the request's template set.
 #[test]
 fn overrides_are_returned_and_kept() {
     let request = r#"#set($name = "q")#set($context.requestOverride.querystring[$name] = "1")
@@ -373,7 +373,7 @@ fn overrides_are_returned_and_kept() {
     assert_eq!(overrides.response["header"], json!({"a": 1}));
 }
 
-/// The templates of an application with DynamoDB, and of one that answers in XML.
+/// The templates of an application with DynamoDB, and of one that responds in XML.
 #[test]
 fn templates_of_real_applications_render() {
     let list = "#set($inputRoot = $input.path('$'))\n[\n#foreach($elem in $inputRoot.Items) \n    {\n    \"id\": \"$elem.id.S\"\n    }#if($foreach.hasNext),#end\n    \n#end\n]";
@@ -418,7 +418,7 @@ fn broken_templates_name_their_place() {
     ]);
 }
 
-/// Templates without end, and those that grow without end, stop at the limit of work.
+/// Templates that loop or grow forever stop at the work limit.
 #[test]
 fn hostile_templates_end_with_an_error() {
     let nested =
@@ -469,7 +469,7 @@ fn a_large_document_passes_through_without_being_parsed() {
 }
 
 proptest! {
-    /// Any mix of the language's parts is rendered or refused, without a panic.
+    /// Any mix of the language's parts is rendered or rejected, without a panic.
     #[test]
     fn no_template_panics(parts in prop::collection::vec(prop::sample::select(vec![
         "$", "$!", "#", "\\", "{", "}", "(", ")", "[", "]", "\"", "'", ",", ".", "..", ":", "=", "-", "1",

@@ -16,10 +16,10 @@ use super::patterns::Patterns;
 use super::syntax::Block;
 use super::{Fault, deeper, json};
 
-/// Work for an entry of a list or a map, and its bytes with a short text.
+/// The work for one list or map entry, and its size in bytes with a short string.
 const ENTRY: usize = 8;
 const ENTRY_BYTES: usize = 80;
-/// Bytes of a list or a map besides its entries.
+/// The overhead of a list or a map, in bytes.
 const LIST_BYTES: usize = 96;
 const MAP_BYTES: usize = 320;
 
@@ -36,7 +36,7 @@ pub(super) enum Value {
     Entry(MapId, Key),
     /// A block of `#define`, which is rendered where it is printed.
     Block(Block),
-    /// `$foreach`, by the number of loops around it.
+    /// `$foreach`, by loop nesting depth.
     Loop(usize),
     /// `$input`
     Input,
@@ -131,7 +131,7 @@ impl IndexMut<MapId> for Heap {
 }
 
 impl Heap {
-    /// Makes a heap for a rendering that may do some work and hold some bytes.
+    /// Creates a heap with the work and memory budgets of one rendering.
     pub(super) fn new(work: usize, bytes: usize) -> Self {
         Self {
             lists: Vec::new(),
@@ -142,7 +142,7 @@ impl Heap {
         }
     }
 
-    /// Counts work, and refuses more than one rendering may do.
+    /// Charges work to the rendering's budget, and fails if that is exceeded.
     pub(super) fn spend(&self, work: usize) -> Result<(), Fault> {
         let left = self.work_left.get().checked_sub(work);
         self.work_left.set(left.unwrap_or(0));
@@ -152,7 +152,7 @@ impl Heap {
         }
     }
 
-    /// Counts the work for reading or making a text.
+    /// Counts the work for reading or creating a text.
     pub(super) fn spend_text(&self, bytes: usize) -> Result<(), Fault> {
         self.spend(1 + bytes / 8)
     }
@@ -270,7 +270,7 @@ impl Heap {
         })
     }
 
-    /// Returns the text of a value, as Java's `toString()` makes it. Blocks have none here.
+    /// Returns the text of a value, as Java's `toString()` formats it. Blocks have none here.
     pub(super) fn print(&self, value: &Value) -> Result<Arc<str>, Fault> {
         match value {
             Value::Text(text) => Ok(text.clone()),

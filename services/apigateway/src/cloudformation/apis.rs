@@ -1,4 +1,4 @@
-//! The types of REST APIs.
+//! The CloudFormation resource types of REST APIs.
 
 use hearth_kit::Failure;
 use hearth_kit::cloudformation::{Job, Physical, Type, member, physical, text};
@@ -19,20 +19,21 @@ const OF_IMPORTS: [&str; 6] = [
     "Parameters",
 ];
 
-/// A type that is made by one operation, with the members that lead to it.
+/// A resource type that is created by a single operation, and the members that identify it.
 #[derive(Clone, Copy, Debug)]
 struct Part {
     /// The noun in the operations: `Resource`.
     noun: &'static str,
-    /// The member of the answer that is the id.
+    /// The response member that holds the id.
     answer: &'static str,
-    /// The member of later calls that is the id.
+    /// The request member that holds the id in later calls.
     id: &'static str,
     /// Whether the resource belongs to an API.
     is_of_api: bool,
 }
 
-/// Makes a type of a part: name, noun, answer, id, whether it is of an API, attributes.
+/// Defines a simple resource type from its name, noun, response id member, request id member,
+/// whether it belongs to an API, and attributes.
 macro_rules! part {
     ($name:literal, $noun:literal, $answer:literal, $id:literal, $is_of_api:literal, $attributes:expr) => {{
         const PART: Part = Part {
@@ -178,7 +179,7 @@ pub(super) const TYPES: &[Type] = &[
     ),
 ];
 
-/// Makes a resource by one operation.
+/// Creates a resource with a single operation.
 async fn create(job: &Job<'_>, part: Part) -> Result<Physical, Failure> {
     let mut input = job.properties.clone();
     input.insert("Tags".to_owned(), job.tag_map());
@@ -189,7 +190,7 @@ async fn create(job: &Job<'_>, part: Part) -> Result<Physical, Failure> {
             "Name"
         };
         let name = job.name(name, 128);
-        // A model's name has letters and digits alone.
+        // A model name may contain only letters and digits.
         let name = if part.noun == "Model" {
             name.replace('-', "")
         } else {
@@ -239,7 +240,7 @@ async fn update(job: &Job<'_>, noun: &str) -> Result<Physical, Failure> {
     Ok(part)
 }
 
-/// Runs an operation that takes what the handle has.
+/// Calls an operation with the resource's handle as its input.
 async fn of_handle(job: &Job<'_>, operation: &str) -> Result<(), Failure> {
     let handle = job
         .before
@@ -270,7 +271,7 @@ async fn rest_api(job: &Job<'_>) -> Result<Physical, Failure> {
             "Body": body,
         });
         job.call(SERVICE, "PutRestApi", input).await?;
-        // The properties beside the document overrule it. Media types of both count.
+        // Explicit properties override the document. The media types of both are merged.
         let own = job
             .properties
             .iter()
@@ -298,7 +299,7 @@ async fn rest_api(job: &Job<'_>) -> Result<Physical, Failure> {
     ))
 }
 
-/// Makes or changes an API without its document, and returns the id.
+/// Creates or updates an API without its document, and returns the id.
 async fn bare_api(job: &Job<'_>, name: &str) -> Result<String, Failure> {
     match job.before {
         None => {
@@ -335,7 +336,7 @@ async fn bare_api(job: &Job<'_>, name: &str) -> Result<String, Failure> {
     }
 }
 
-/// Makes a method with its integration and its responses.
+/// Creates a method with its integration and its responses.
 async fn method(job: &Job<'_>) -> Result<Physical, Failure> {
     let place = json!({ "RestApiId": job.property("RestApiId"), "ResourceId": job.property("ResourceId"), "HttpMethod": job.property("HttpMethod") });
     let with_place = |value: &Value| {

@@ -12,7 +12,7 @@ use hearth_kit::cloudformation::{
 };
 use serde_json::{Value, json};
 
-/// Builds the reading of a type whose operations have its noun in their names.
+/// Builds the state reader of a type whose operations have its noun in their names.
 macro_rules! rest {
     ($noun:literal) => {
         Reading::new(

@@ -1,5 +1,5 @@
-//! Updates of the parts of REST APIs. The service takes them as patches, which lead from the state
-//! that it reports to the desired one.
+//! Updates of the parts of REST APIs. The service accepts them as patches, which turn the reported
+//! state into the desired one.
 
 use hearth_kit::Failure;
 use hearth_kit::cloudformation::{Job, text};
@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::apis::SERVICE;
 
-/// The properties whose members have other names than their own with a small first letter.
+/// The properties whose member name is not just the property name with a lowercase first letter.
 const RENAMED: [(&str, &str); 6] = [
     ("AccessLogSetting", "accessLogSettings"),
     ("ApiKeySourceType", "apiKeySource"),
@@ -16,7 +16,7 @@ const RENAMED: [(&str, &str); 6] = [
     ("RestApiId", "restapiId"),
     ("UsagePlanName", "name"),
 ];
-/// The settings of a stage's methods, with the ends of their paths.
+/// The settings of a stage's methods, with their path suffixes.
 const METHOD_SETTINGS: [(&str, &str); 8] = [
     ("CacheDataEncrypted", "caching/dataEncrypted"),
     ("CacheTtlInSeconds", "caching/ttlInSeconds"),
@@ -55,7 +55,7 @@ pub(super) async fn apply(
     Ok(())
 }
 
-/// Returns the changed properties of a job with their values, except some.
+/// Returns a job's changed properties with their values, omitting those in `except`.
 pub(super) fn changed<'j>(job: &'j Job<'_>, except: &[&str]) -> Vec<(&'j str, Value)> {
     let names = job.changed.iter().map(String::as_str);
     let names = names.filter(|name| *name != "Tags" && !except.contains(name));
@@ -73,7 +73,7 @@ fn lower_first(name: &str) -> String {
     first.into_iter().chain(letters).collect()
 }
 
-/// Returns a name as a segment of a path.
+/// Escapes a name for use as a path segment.
 fn escape(name: &str) -> String {
     name.replace('~', "~0").replace('/', "~1")
 }

@@ -50,7 +50,7 @@ pub(super) async fn stage(job: &Job<'_>) -> Result<Physical, Failure> {
     Ok(stage)
 }
 
-/// Returns the id of a stage's deployment. `None`: there is no such stage.
+/// Returns the id of a stage's deployment. Returns `None` if there is no such stage.
 async fn deployment_of(job: &Job<'_>, stage: &Value) -> Result<Option<String>, Failure> {
     if stage["StageName"].is_null() {
         return Ok(None);
@@ -134,7 +134,7 @@ pub(super) async fn update_deployment(job: &Job<'_>) -> Result<Physical, Failure
     Ok(deployment)
 }
 
-/// Deletes a stage that has the job's deployment, or gives it the deployment `previous` back.
+/// Deletes a stage that uses the job's deployment, or restores its deployment to `previous`.
 async fn release_stage(job: &Job<'_>, stage: Value, previous: &Value) -> Result<(), Failure> {
     if deployment_of(job, &stage).await?.as_deref() != Some(job.id()) {
         return Ok(());

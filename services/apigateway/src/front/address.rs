@@ -1,6 +1,6 @@
-//! The address of a request: which API, which stage, and the path there.
+//! Resolves a request URL to an API, a stage and a path.
 //!
-//! - `https://{api}.execute-api.{anything}/{stage}/path`, as on AWS. The end of the host is free.
+//! - `https://{api}.execute-api.{anything}/{stage}/path`, as on AWS. Any host suffix is accepted.
 //! - `http://{gateway}/_aws/execute-api/{api}/{stage}/path`, for clients without wildcard DNS.
 //! - `https://{custom domain}/{base path}/path`.
 
@@ -14,32 +14,32 @@ use crate::documents::{BasePath, Domain, RestApi};
 const PATH: &str = "/_aws/execute-api/";
 const HOST_PART: &str = ".execute-api.";
 
-/// The address of a request.
+/// The API, stage and path that a request targets.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Address {
     /// The id of the API. Empty if no API is at this path of a custom domain.
     pub(super) api: String,
     /// The name of the stage.
     pub(super) stage: String,
-    /// The raw path behind the stage, which begins with a slash.
+    /// The raw path after the stage, which starts with a slash.
     pub(super) path: String,
     /// The whole raw path if the host is a custom domain. Events show it instead of `path`.
     pub(super) of_domain: Option<String>,
-    /// The host as the client named it, with its port.
+    /// The host as the client sent it, with its port.
     pub(super) host: String,
 }
 
-/// Returns the host of a request as the client named it.
+/// Returns the host of a request as the client sent it.
 fn host(head: &Parts) -> &str {
     let of_uri = head.uri.authority().map(http::uri::Authority::as_str);
     let header = || head.headers.get(HOST)?.to_str().ok();
     of_uri.or_else(header).unwrap_or_default()
 }
 
-/// Returns the id of the API in a host or a path. A path names it only if no host does.
+/// Extracts the API id from a host or a path. The host takes precedence.
 fn api_of<'a>(host: &'a str, path: &'a str) -> Option<(&'a str, &'a str)> {
     if let Some((label, _)) = host.split_once(HOST_PART) {
-        // The address at a VPC endpoint is `{api}-vpce-{id}`.
+        // The host name at a VPC endpoint is `{api}-vpce-{id}`.
         let api = label.split("-vpce-").next().unwrap_or(label);
         return Some((api, path));
     }
@@ -47,8 +47,8 @@ fn api_of<'a>(host: &'a str, path: &'a str) -> Option<(&'a str, &'a str)> {
     Some(rest.find('/').map_or((rest, "/"), |at| rest.split_at(at)))
 }
 
-/// Returns the name of the custom domain that a host is. `*.example.com` stands for all hosts with
-/// one label more.
+/// Returns the custom domain that matches a host. `*.example.com` matches all hosts with one more
+/// label.
 fn domain(mirror: &Mirror, host: &str) -> Option<(AccountId, String)> {
     let name = host.split(':').next().unwrap_or(host);
     let name = name.trim_end_matches('.').to_ascii_lowercase();
@@ -60,7 +60,7 @@ fn domain(mirror: &Mirror, host: &str) -> Option<(AccountId, String)> {
     found.map(|(account, domain)| (account, (*domain).clone()))
 }
 
-/// Returns the owner of the address that a request is for. `None`: the address is none of an API.
+/// Returns the account that owns the request's URL, or `None` if the URL is not an API's.
 pub(super) fn owner(mirror: &Mirror, head: &Parts) -> Option<AccountId> {
     let host = host(head);
     match api_of(host, head.uri.path()) {
@@ -70,7 +70,7 @@ pub(super) fn owner(mirror: &Mirror, head: &Parts) -> Option<AccountId> {
 }
 
 impl Address {
-    /// Returns the address of a request.
+    /// Resolves the target of a request.
     pub(super) fn of(mirror: &Mirror, head: &Parts) -> Option<Self> {
         let (host, path) = (host(head), head.uri.path());
         if let Some((api, rest)) = api_of(host, path) {
@@ -113,7 +113,7 @@ impl Address {
     }
 }
 
-/// Splits a path behind its first part. The rest begins with a slash.
+/// Splits a path after its first segment. The rest starts with a slash.
 fn first(path: &str) -> (&str, &str) {
     let path = path.trim_start_matches('/');
     path.find('/').map_or((path, "/"), |at| path.split_at(at))

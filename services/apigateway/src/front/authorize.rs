@@ -1,5 +1,4 @@
-//! The permission to send a request: by the API's policy, IAM signatures, Lambda authorizers
-//! and tokens.
+//! Request authorization, by the API's policy, IAM signatures, Lambda authorizers and tokens.
 //! <https://docs.aws.amazon.com/apigateway/latest/developerguide/apigateway-authorization-flow.html>
 
 use std::sync::Arc;
@@ -22,7 +21,7 @@ use super::refusal::Refusal;
 use super::routes::Route;
 use crate::entity::Entity;
 
-/// The life of a decision without another setting: "The default value is 300."
+/// The default cache TTL of an authorizer result: "The default value is 300."
 const TTL_S: u64 = 300;
 
 /// Checks that the client may send the request.
@@ -49,7 +48,7 @@ pub(super) async fn check(exchange: &mut Exchange<'_>, route: &Route) -> Result<
     }
 }
 
-/// Checks that the API's policy allows clients without a name.
+/// Checks that the API's policy allows anonymous clients.
 fn anybody(exchange: &Exchange<'_>) -> Result<(), Refusal> {
     match own_policy(exchange) {
         Said::Nothing => Err(anonymous(exchange, "")),
@@ -63,8 +62,8 @@ fn texts(list: Option<&Value>) -> Vec<String> {
     list.filter_map(Value::as_str).map(str::to_owned).collect()
 }
 
-/// Returns the issuer of a user pool's tokens. An authorizer of Hearth may also name any other
-/// issuer by its address.
+/// Returns the issuer of a user pool's tokens. In Hearth, an authorizer may also name any other
+/// issuer by its URL.
 fn issuer(provider: &str) -> Option<String> {
     if provider.starts_with("https://") || provider.starts_with("http://") {
         return Some(provider.to_owned());
@@ -126,8 +125,7 @@ fn matches(authorizer: &Entity, text: &str) -> bool {
     })
 }
 
-/// Returns the answer of the API's policy to a client without a name. An API without a policy
-/// allows all clients.
+/// Evaluates the API's policy for an anonymous client. An API without a policy allows all clients.
 fn own_policy(exchange: &Exchange<'_>) -> Said {
     match &exchange.program.policy {
         None => Said::Allow,
@@ -135,7 +133,7 @@ fn own_policy(exchange: &Exchange<'_>) -> Said {
     }
 }
 
-/// Returns the refusal of a client without a name.
+/// Returns the rejection for an anonymous client.
 fn anonymous(exchange: &Exchange<'_>, reason: &str) -> Refusal {
     let text = format!(
         "User: anonymous is not authorized to perform: {INVOKE} on resource: {}{reason}",
@@ -144,7 +142,7 @@ fn anonymous(exchange: &Exchange<'_>, reason: &str) -> Refusal {
     Refusal::denied(&hidden(exchange, &text))
 }
 
-/// Hides most of the account in a text, as AWS does.
+/// Masks most of the account ID in a message, as AWS does.
 fn hidden(exchange: &Exchange<'_>, text: &str) -> String {
     let account = exchange.cx.account().as_str();
     let end = account.get(8..).unwrap_or_default();
@@ -152,7 +150,7 @@ fn hidden(exchange: &Exchange<'_>, text: &str) -> String {
     text.replace(&arn(account), &arn(&format!("********{end}")))
 }
 
-/// Checks a signature of IAM, and the permissions of the signer.
+/// Verifies an IAM signature and checks the signer's permissions.
 fn signed(exchange: &mut Exchange<'_>) -> Result<(), Refusal> {
     let signer = verify_signature(exchange.cx, &exchange.head, &exchange.body);
     let signer = signer.map_err(|error| unsigned(&error))?;
@@ -174,7 +172,7 @@ fn signed(exchange: &mut Exchange<'_>) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Returns the refusal of a signature.
+/// Returns the rejection for a failed signature check.
 fn unsigned(error: &Error) -> Refusal {
     let (code, text) = (error.code(), error.message());
     if code == shared::MISSING_AUTHENTICATION_TOKEN {
@@ -186,7 +184,7 @@ fn unsigned(error: &Error) -> Refusal {
     Refusal::unsigned("INVALID_SIGNATURE", code.name, text)
 }
 
-/// Asks a Lambda authorizer.
+/// Calls a Lambda authorizer.
 async fn custom(
     exchange: &mut Exchange<'_>,
     route: &Route,
@@ -226,8 +224,8 @@ async fn custom(
     Ok(())
 }
 
-/// Returns the values by which the authorizer knows the client. A request without them is refused
-/// at once.
+/// Returns the values of the authorizer's identity sources. A request without them is rejected
+/// immediately.
 fn identity(exchange: &Exchange<'_>, authorizer: &Entity) -> Result<Vec<String>, Refusal> {
     let sources = authorizer
         .text("identitySource")
@@ -261,7 +259,7 @@ fn identity(exchange: &Exchange<'_>, authorizer: &Entity) -> Result<Vec<String>,
     Ok(values)
 }
 
-/// Returns the decision about a client, from memory or from the function.
+/// Returns the authorizer's result for a client, from the cache or by invoking the function.
 async fn decision(
     exchange: &Exchange<'_>,
     route: &Route,

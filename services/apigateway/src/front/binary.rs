@@ -1,4 +1,4 @@
-//! The types of bodies that are not text.
+//! Binary media types.
 //! <https://docs.aws.amazon.com/apigateway/latest/developerguide/api-gateway-payload-encodings.html>
 
 use serde_json::Value;
@@ -8,7 +8,7 @@ use serde_json::Value;
 pub(super) struct MediaTypes(Vec<String>);
 
 impl MediaTypes {
-    /// Reads the types as AWS shows them.
+    /// Parses the types from AWS's response format.
     pub(super) fn new(shown: Option<&Value>) -> Self {
         let types = shown.and_then(Value::as_array).into_iter().flatten();
         Self(

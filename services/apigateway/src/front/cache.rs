@@ -1,8 +1,8 @@
-//! The cache of a stage: answers of integrations, in the memory of each gateway.
+//! The stage cache: integration responses, held in each gateway's memory.
 //! <https://docs.aws.amazon.com/apigateway/latest/developerguide/api-gateway-caching.html>
 //!
-//! An answer is kept for one deployment and one revision of the stage. So all gateways forget it when
-//! the stage is written.
+//! A cached response is tied to one deployment and one revision of the stage. So all gateways
+//! invalidate it when the stage is written.
 
 use std::fmt;
 use std::sync::Arc;
@@ -21,25 +21,25 @@ use super::refusal::Refusal;
 use super::routes::Route;
 use super::usage::settings;
 
-/// Most bytes of answers that a gateway keeps. The limit is Hearth's own.
+/// The maximum bytes of cached responses per gateway. The limit is Hearth's own.
 const CACHE_BYTES: u64 = 64 << 20;
-/// The bytes that an answer takes besides its texts: for its headers and its place in the cache.
+/// The overhead of a cached response in bytes, for its headers and its cache slot.
 const ENTRY_BYTES: usize = 1 << 10;
-/// The number of answers that the cache makes room for at first.
+/// The initial capacity of the cache, in responses.
 const ANSWERS: usize = 1_000;
 /// "The maximum size of a response that can be cached is 1048576 bytes."
 const ANSWER_MAX_BYTES: usize = 1_048_576;
 /// "The default TTL value for API caching is 300 seconds. The maximum TTL value is 3600 seconds."
 const TTL_S: u64 = 300;
 const TTL_MAX_S: u64 = 3_600;
-/// The action of a client that has an answer made anew.
+/// The IAM action that lets a client invalidate a cached response.
 const ACTION: &str = "execute-api:InvalidateCache";
 const IGNORED: &str = "199 Cache-control headers were ignored because the caller was unauthorized.";
 
-/// An answer, and the time until which it is valid.
+/// A response and its expiry time.
 type Kept = Arc<(u64, Response<Bytes>)>;
 
-/// The answers that a gateway keeps.
+/// A gateway's cached responses.
 pub(crate) struct Answers(quick_cache::sync::Cache<String, Kept, Bytewise>);
 
 #[derive(Clone)]
@@ -69,7 +69,7 @@ impl fmt::Debug for Answers {
     }
 }
 
-/// Answers a request from the cache, or by the integration of its method.
+/// Serves a request from the cache, or from its method's integration.
 pub(super) async fn answer(
     exchange: &Exchange<'_>,
     route: &Route,
@@ -110,7 +110,7 @@ pub(super) async fn answer(
     Ok(response)
 }
 
-/// Returns the settings of a method, and how long its answers are kept. `None`: they are not.
+/// Returns a method's settings and the TTL of its responses, or `None` if they are not cached.
 fn caching<'a>(exchange: &'a Exchange<'_>, route: &Route) -> Option<(&'a Value, u64)> {
     if !exchange.stage.is("cacheClusterEnabled") {
         return None;
@@ -124,7 +124,7 @@ fn caching<'a>(exchange: &'a Exchange<'_>, route: &Route) -> Option<(&'a Value, 
     is_cached.then_some((settings, ttl_ms))
 }
 
-/// Whether the client may have an answer made anew.
+/// Whether the client may invalidate a cached response.
 fn may_renew(exchange: &Exchange<'_>, settings: &Value) -> bool {
     if settings["requireAuthorizationForCacheControl"] == false {
         return true;
@@ -133,8 +133,8 @@ fn may_renew(exchange: &Exchange<'_>, settings: &Value) -> bool {
     signer.is_some_and(|signer| signer.permissions.check(ACTION, &exchange.arn()).is_ok())
 }
 
-/// Returns the key of an answer. The path, the body and the wanted type always are parts of it, so
-/// that no client gets the answer to another question.
+/// Returns the cache key. It always includes the path, the body and the accepted type, so that no
+/// client gets the response to a different request.
 fn key(exchange: &Exchange<'_>, route: &Route) -> String {
     let (address, stage) = (&exchange.address, &exchange.stage);
     let canary = stage.map("canarySettings");

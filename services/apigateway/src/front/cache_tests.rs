@@ -1,4 +1,4 @@
-//! Tests of cached answers, at a function that counts its invocations.
+//! Tests of response caching, using a function that counts its invocations.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -9,7 +9,7 @@ use serde_json::json;
 use crate::front::tests::{FUNCTION, deploy, proxy, sam, send};
 use crate::tests::{call, merged, platform};
 
-/// Gives the account a function that answers with the number of its invocation.
+/// Adds a function that returns its invocation count.
 fn counting(memory: &Memory) {
     let count = Arc::new(AtomicU32::new(0));
     memory.function(FUNCTION, move |_| {
@@ -68,7 +68,7 @@ fn answers_are_kept_for_their_time_and_their_parameters() {
     assert_eq!(asked("POST", "/dev/pets/1", &[]).0, 6, "only GET is usual");
     assert_eq!(asked("POST", "/dev/pets/1", &[]).0, 7);
 
-    // A client without the permission gets the known answer.
+    // A client without the permission gets the cached response.
     let new = [("cache-control", "max-age=0")];
     assert_eq!(asked("GET", "/dev/pets/1", &new), (2, true));
     let stage = json!({ "restApiId": api, "stageName": "dev" });

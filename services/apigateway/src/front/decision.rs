@@ -1,4 +1,4 @@
-//! The answers of Lambda authorizers, and the memory of them.
+//! Lambda authorizer results and their cache.
 //! <https://docs.aws.amazon.com/apigateway/latest/developerguide/api-gateway-lambda-authorizer-output.html>
 
 use std::collections::HashMap;
@@ -8,10 +8,10 @@ use hearth_core::policy::Policy;
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
-/// Most decisions that a gateway remembers. The limit is Hearth's own.
+/// The maximum number of cached results per gateway. The limit is Hearth's own.
 const DECISIONS_MAX: usize = 10_000;
 
-/// The answer of an authorizer.
+/// An authorizer's response.
 #[derive(Clone, Debug, PartialEq, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Decision {
@@ -28,7 +28,7 @@ pub(super) struct Decision {
 }
 
 impl Decision {
-    /// Reads the answer of a function. `None`: it has another form.
+    /// Parses a function's response. Returns `None` if it is malformed.
     pub(super) fn read(payload: &[u8]) -> Option<Self> {
         let decision: Self = hearth_core::json::from_slice(payload).ok()?;
         // "You cannot set a JSON object or array as a valid value of any key in the context map."
@@ -37,7 +37,7 @@ impl Decision {
         is_flat.then_some(decision)
     }
 
-    /// Returns the values as events and templates get them: as texts.
+    /// Returns the values as strings, for events and templates.
     pub(super) fn described(&self) -> Map<String, Value> {
         let context = self.context.iter().flatten();
         let texts = context.filter_map(|(name, value)| {
@@ -54,19 +54,20 @@ impl Decision {
     }
 }
 
-/// The decisions that a gateway remembers.
+/// A gateway's cached authorizer results.
 #[derive(Debug, Default)]
 pub(crate) struct Decisions(Mutex<HashMap<String, (u64, Arc<Decision>)>>);
 
 impl Decisions {
-    /// Returns a decision that is still valid.
+    /// Returns a cached result that has not expired.
     pub(super) fn get(&self, key: &str, now_ms: u64) -> Option<Arc<Decision>> {
         let all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let (until_ms, decision) = all.get(key)?;
         (*until_ms > now_ms).then(|| Arc::clone(decision))
     }
 
-    /// Remembers a decision. If there are too many, those that ended are forgotten, and then all.
+    /// Caches a result. If the cache is full, evicts expired entries, and then all entries if
+    /// necessary.
     pub(super) fn put(&self, key: String, (now_ms, until_ms): (u64, u64), decision: Arc<Decision>) {
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if all.len() >= DECISIONS_MAX {

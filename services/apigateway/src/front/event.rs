@@ -13,8 +13,7 @@ use serde_json::{Map, Value, json};
 use super::exchange::Exchange;
 use super::routes::Route;
 
-/// The headers with capitals, as AWS shows them for any client. Other headers are shown as the
-/// client wrote them.
+/// The headers that AWS always capitalizes. Other headers keep the client's spelling.
 const NAMES: [&str; 8] = [
     "Authorization",
     "Host",
@@ -78,7 +77,7 @@ fn some(members: Map<String, Value>) -> Value {
     }
 }
 
-/// Returns the path as events show it, with one slash in front.
+/// Returns the path as events show it, with one leading slash.
 fn path(exchange: &Exchange<'_>) -> String {
     let path = exchange
         .address
@@ -102,7 +101,7 @@ pub(super) fn described(exchange: &Exchange<'_>, route: &Route) -> Value {
     })
 }
 
-/// Returns the event of a function.
+/// Builds the event for a function.
 pub(super) fn event(exchange: &Exchange<'_>, route: &Route) -> Value {
     let mut event = described(exchange, route);
     let content_type = exchange.header(&CONTENT_TYPE);

@@ -1,4 +1,4 @@
-//! One request at a stage of an API, and what is known of it.
+//! The state of one request to an API stage.
 
 use std::sync::Arc;
 
@@ -20,7 +20,7 @@ use super::program::Program;
 use super::routes::Route;
 use crate::entity::Entity;
 
-/// The headers of the connection, which no integration receives.
+/// Connection-level headers, which no integration receives.
 const DROPPED: [&str; 12] = [
     "connection",
     "content-length",
@@ -36,17 +36,17 @@ const DROPPED: [&str; 12] = [
     "www-authenticate",
 ];
 
-/// A request at a stage.
+/// A request to a stage.
 #[derive(Debug)]
 pub(super) struct Exchange<'a> {
     pub(super) cx: &'a Context,
-    /// The head as the client sent it, which the signature is about.
+    /// The request head as the client sent it, which the signature covers.
     pub(super) head: Parts,
-    /// The headers without those of the connection.
+    /// The headers, without connection-level ones.
     pub(super) headers: HeaderMap,
     pub(super) body: Bytes,
     pub(super) address: Address,
-    /// The parameters of the query in their order.
+    /// The query parameters, in order.
     pub(super) query: Vec<(String, String)>,
     pub(super) stage: Arc<Entity>,
     pub(super) program: Arc<Program>,
@@ -54,9 +54,9 @@ pub(super) struct Exchange<'a> {
     pub(super) variables: Map<String, Value>,
     /// The object `$context`.
     pub(super) context: Value,
-    /// The client, if its method wants a signature.
+    /// The client, if its method requires a signature.
     pub(super) signer: Option<Signer>,
-    /// The log of a trial request.
+    /// The log of a test invocation.
     pub(super) notes: Option<Notes>,
 }
 
@@ -65,7 +65,7 @@ pub(super) struct Chosen {
     pub(super) stage: Arc<Entity>,
     pub(super) program: Arc<Program>,
     pub(super) deployment: String,
-    /// Whether the canary has the request. `None`: the stage has no canary.
+    /// Whether the request goes to the canary. `None` if the stage has no canary.
     pub(super) is_canary: Option<bool>,
 }
 
@@ -118,7 +118,7 @@ impl<'a> Exchange<'a> {
         exchange
     }
 
-    /// Returns `$context` before a resource is found.
+    /// Builds `$context` as it is before routing.
     fn described(&self, deployment: &str) -> Value {
         let (cx, address) = (self.cx, &self.address);
         let mut drawn = [0; 11];
@@ -216,7 +216,7 @@ impl<'a> Exchange<'a> {
     }
 }
 
-/// Adds the headers with the client's address, which a proxy of AWS adds.
+/// Adds the forwarding headers with the client's IP address, as AWS's proxy does.
 fn forwarded(cx: &Context, address: &Address, headers: &mut HeaderMap) {
     let source = cx
         .caller

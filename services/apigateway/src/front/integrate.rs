@@ -1,5 +1,5 @@
-//! The integration of a method: what answers its requests. Proxy integrations pass requests and
-//! answers on, and others map both by templates.
+//! Method integrations: the backends that handle requests. Proxy integrations forward requests and
+//! responses unchanged. Others map both with templates.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -20,7 +20,7 @@ use super::refusal::Refusal;
 use super::routes::Route;
 use super::{mapped, reply};
 
-/// Answers a request by the integration of its method.
+/// Handles a request with its method's integration.
 pub(super) async fn answer(
     exchange: &Exchange<'_>,
     route: &Route,
@@ -39,7 +39,7 @@ pub(super) async fn answer(
     }
 }
 
-/// Has a function answer the request as it is.
+/// Forwards the request to a function without mapping it.
 async fn function(
     exchange: &Exchange<'_>,
     route: &Route,
@@ -91,14 +91,14 @@ async fn function(
     Ok(response)
 }
 
-/// Adds the trace of a request to a function's answer without one.
+/// Adds the request's trace header to a function response that has none.
 pub(super) fn add_trace(exchange: &Exchange<'_>, headers: &mut HeaderMap) {
     if let Some(Ok(trace)) = trace(exchange).map(HeaderValue::try_from) {
         headers.entry("x-amzn-trace-id").or_insert(trace);
     }
 }
 
-/// Has the gateway send what the function writes. Source:
+/// Streams the function's response to the client. Source:
 /// <https://docs.aws.amazon.com/apigateway/latest/developerguide/response-transfer-mode-lambda.html>
 async fn streamed(
     exchange: &Exchange<'_>,
@@ -132,7 +132,7 @@ async fn streamed(
     Ok(response)
 }
 
-/// Returns the trace of a request with the part that API Gateway adds if the client sent none.
+/// Returns the request's trace header, with the part that API Gateway adds if the client sent none.
 fn trace(exchange: &Exchange<'_>) -> Option<String> {
     let sent = exchange.named_header("x-amzn-trace-id")?;
     if sent.contains("Parent=") {
@@ -178,8 +178,8 @@ fn expand(exchange: &Exchange<'_>, setting: &str) -> Result<String, Failure> {
     expanded.map_err(|error| Failure::new("ConfigurationError", error.to_string(), 500))
 }
 
-/// Invokes the function in an integration's address. The function's policy must allow it, or the
-/// role of the integration.
+/// Invokes the function in an integration's URI. The function's policy or the integration's role
+/// must allow it.
 pub(super) async fn invoke(
     exchange: &Exchange<'_>,
     (uri, role): (&str, Option<&str>),

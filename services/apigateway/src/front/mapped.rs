@@ -1,4 +1,4 @@
-//! Integrations that map requests and answers: MOCK, functions, services of AWS, and web servers.
+//! Integrations that map requests and responses: MOCK, functions, AWS services, and web servers.
 //! <https://docs.aws.amazon.com/apigateway/latest/developerguide/request-response-data-mappings.html>
 
 use std::borrow::Cow;
@@ -27,10 +27,10 @@ use super::routes::Route;
 use super::{compression, event, reply};
 
 const JSON: &str = "application/json";
-/// The integration that passes requests on to a web server.
+/// The integration that forwards requests to a web server.
 const PROXY: &str = "HTTP_PROXY";
 
-/// Maps a request, has the endpoint answer it, and maps the answer.
+/// Maps a request, sends it to the endpoint, and maps the response.
 pub(super) async fn answer(
     exchange: &Exchange<'_>,
     route: &Route,
@@ -63,7 +63,7 @@ pub(super) async fn answer(
     Ok(response)
 }
 
-/// Has a function or a service answer a request.
+/// Sends a request to a function or a service.
 async fn service(
     exchange: &Exchange<'_>,
     route: &Route,
@@ -87,18 +87,18 @@ async fn service(
     target.send(exchange.cx, &sent).await.map_err(broken)
 }
 
-/// Has a web server answer a request.
+/// Sends a request to a web server.
 async fn server(exchange: &Exchange<'_>, sent: Sent) -> Result<Received, Refusal> {
     let trace = exchange.headers.get("x-amzn-trace-id");
     let asked = web::ask(exchange.cx, (&exchange.address.api, trace), sent).await;
     asked.map_err(|failure| match failure.status {
-        // "Invalid endpoint address" is a fault of the settings.
+        // "Invalid endpoint address" is a configuration error.
         500 => Refusal::broken(500),
         _ => Refusal::unreachable(),
     })
 }
 
-/// Returns an answer as the client gets it from a proxy integration.
+/// Converts an endpoint's response to the client response of a proxy integration.
 fn passed(received: Received) -> Result<Response<Bytes>, Refusal> {
     let mut response = Response::new(received.body);
     let status = StatusCode::from_u16(received.status).map_err(|_| Refusal::broken(500))?;
@@ -138,7 +138,7 @@ fn render(
     rendered.map_err(|_| Refusal::broken(500))
 }
 
-/// Returns the template of a request. `None`: the body is passed on as it is.
+/// Returns the template for a request, or `None` if the body is forwarded unchanged.
 fn template<'a>(
     exchange: &Exchange<'_>,
     integration: &'a Integration,
@@ -160,7 +160,7 @@ fn template<'a>(
     }
 }
 
-/// Returns the body in the form that an integration asks for.
+/// Converts the body as the integration's content handling requires.
 /// <https://docs.aws.amazon.com/apigateway/latest/developerguide/api-gateway-payload-encodings-workflow.html>
 fn converted(body: &Bytes, is_binary: bool, handling: Option<&str>) -> Result<Bytes, Refusal> {
     Ok(match (is_binary, handling) {
@@ -182,7 +182,7 @@ fn text(body: &Bytes) -> Bytes {
     }
 }
 
-/// Returns the body that the template of a request makes, and the settings of the template.
+/// Returns the body that the request template renders, and the template's overrides.
 fn body(
     exchange: &Exchange<'_>,
     route: &Route,
@@ -283,13 +283,13 @@ fn override_headers(headers: &mut HeaderMap, values: Vec<(String, Vec<String>)>)
     }
 }
 
-/// Returns the integration response for an answer: the first with a pattern that matches, or the
-/// one without a pattern. `None` also if the text is too long for a pattern.
+/// Selects the integration response for an endpoint's response: the first with a pattern that
+/// matches, or the one without a pattern. `None` also if the text is too long for a pattern.
 fn choose<'a>(responses: &'a [Mapped], received: &Received) -> Option<&'a Mapped> {
     let status = received.status.to_string();
     let text = received.selected_by.as_deref().unwrap_or(&status);
     for response in responses {
-        // A search beyond its limit must not select the default, which usually is a success.
+        // A search that exceeds its limit must not select the default, which usually is a success.
         if let Some(pattern) = &response.pattern
             && pattern.is_match(text).ok()?
         {
@@ -299,7 +299,7 @@ fn choose<'a>(responses: &'a [Mapped], received: &Received) -> Option<&'a Mapped
     responses.iter().find(|mapped| mapped.pattern.is_none())
 }
 
-/// Maps the answer of an endpoint.
+/// Maps an endpoint's response.
 fn respond(
     exchange: &Exchange<'_>,
     route: &Route,
@@ -315,7 +315,8 @@ fn respond(
         .and_then(|value| value.to_str().ok());
     let is_binary = types.have(of_endpoint);
     let handling = mapped.content_handling.as_deref();
-    // Binary data goes as text to clients that do not accept it, and text as it is.
+    // Binary data is converted to text for clients that do not accept binary. Text is sent
+    // unchanged.
     let handling = match handling {
         None if is_binary && !types.have(accept) => Some("CONVERT_TO_TEXT"),
         None if !is_binary && types.have(accept) => Some("CONVERT_TO_BINARY"),

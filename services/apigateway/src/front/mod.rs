@@ -1,13 +1,13 @@
-//! The requests of clients at deployed APIs. A request takes these steps:
+//! Serves client requests to deployed APIs. A request goes through these steps:
 //!
 //! 1. `address` finds the API and the stage, and `program` has the deployed API in memory.
 //! 2. `routes` finds the resource and the method.
-//! 3. `authorize` asks the API's policy, and the method's authorizer.
+//! 3. `authorize` evaluates the API's policy and the method's authorizer.
 //! 4. `usage` checks the API key and the rates, and `validate` checks parameters and body.
-//! 5. `cache` has answers of earlier requests, if the stage has a cache.
-//! 6. `integrate` asks the function or the service behind the method, and maps the answer.
+//! 5. `cache` has responses to earlier requests, if the stage has a cache.
+//! 6. `integrate` calls the function or the service behind the method, and maps the response.
 //!
-//! `refusal` makes the response if a step fails. No step asks the controllers.
+//! `refusal` builds the response if a step fails. No step contacts the controllers.
 
 mod address;
 mod authorize;
@@ -58,8 +58,8 @@ pub(crate) use program::check_patterns;
 pub(crate) use trial::test_invoke_method;
 pub(crate) use usage::Meters;
 
-/// The view that a gateway has of a part of a large value. The first part of a deployment's
-/// snapshot keeps the program that was made of all parts.
+/// A gateway's view of one chunk of a large value. The first chunk of a deployment's snapshot
+/// caches the program compiled from all chunks.
 #[derive(Debug)]
 pub(crate) struct View {
     part: Part,
@@ -67,7 +67,7 @@ pub(crate) struct View {
 }
 
 impl View {
-    /// Makes the view of a part.
+    /// Creates the view of a chunk.
     pub(crate) fn new(part: Part) -> Self {
         Self {
             part,
@@ -76,7 +76,7 @@ impl View {
     }
 }
 
-/// Returns the addresses of deployed APIs.
+/// Returns the HTTP frontend of deployed APIs.
 pub(crate) fn front() -> Front {
     Front {
         name: "ExecuteApi",
@@ -86,7 +86,7 @@ pub(crate) fn front() -> Front {
     }
 }
 
-/// Answers a request.
+/// Handles a request.
 async fn serve(cx: &Context, request: Request<Bytes>) -> Response<Bytes> {
     let (head, body) = request.into_parts();
     let Some(address) = Address::of(cx.platform.mirror(), &head) else {
@@ -187,7 +187,7 @@ async fn answer(exchange: &mut Exchange<'_>) -> Result<Response<Bytes>, Refusal>
     exchange.found(&route);
     authorize::check(exchange, &route).await?;
     usage::check(exchange, &route)?;
-    // The signature is that of the compressed body.
+    // The signature covers the compressed body.
     if let Some(body) = compression::decompress(&exchange.headers, &exchange.body)? {
         exchange.body = body;
     }
@@ -203,7 +203,7 @@ async fn answer(exchange: &mut Exchange<'_>) -> Result<Response<Bytes>, Refusal>
     Ok(response)
 }
 
-/// Chooses the deployment of a request. A canary gets its share of them.
+/// Selects the deployment for a request. A canary gets its share of the traffic.
 fn choose(cx: &Context, api: &str, stage: Arc<Entity>) -> Option<Chosen> {
     let canary = stage.map("canarySettings");
     let is_canary = canary.map(|canary| {
@@ -226,7 +226,7 @@ fn choose(cx: &Context, api: &str, stage: Arc<Entity>) -> Option<Chosen> {
     })
 }
 
-/// Returns the program of a deployment. `None`: not all parts have arrived, or they cannot be read.
+/// Returns a deployment's program, or `None` if some chunks have not arrived or cannot be read.
 fn program(cx: &Context, api: &str, deployment: &str) -> Option<Arc<Program>> {
     let prefix = format!("{api}/{deployment}/");
     let first = cx.watched::<Part>(&format!("{prefix}000"))?;
@@ -245,7 +245,7 @@ fn program(cx: &Context, api: &str, deployment: &str) -> Option<Arc<Program>> {
     first.program.get_or_init(make).clone()
 }
 
-/// Returns the answer about an API or a stage that does not exist.
+/// Returns the response for an API or a stage that does not exist.
 fn forbidden() -> Response<Bytes> {
     plain(StatusCode::FORBIDDEN, "Forbidden", "ForbiddenException")
 }

@@ -1,4 +1,4 @@
-//! The lines about an endpoint in the log of a trial request. Other requests have no such log.
+//! The endpoint-related lines in the log of a test invocation. Other requests have no such log.
 
 use std::sync::{Mutex, PoisonError};
 
@@ -9,15 +9,15 @@ use serde_json::{Map, Value};
 use super::event;
 use super::exchange::Exchange;
 
-/// The longest list of headers.
+/// The maximum length of a logged header list.
 const LINE_MAX_CHARS: usize = 998;
 
-/// The lines until now.
+/// The lines logged so far.
 #[derive(Debug, Default)]
 pub(super) struct Notes(Mutex<(Vec<String>, u64)>);
 
 impl Notes {
-    /// Takes the lines out.
+    /// Removes and returns the lines.
     pub(super) fn take(&self) -> Vec<String> {
         let mut noted = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         std::mem::take(&mut noted.0)
@@ -25,7 +25,7 @@ impl Notes {
 }
 
 impl Exchange<'_> {
-    /// Notes a request to the endpoint.
+    /// Logs a request to the endpoint.
     pub(super) fn note_sent(&self, uri: &str, headers: &HeaderMap, body: &Bytes) {
         let Some(Notes(noted)) = &self.notes else {
             return;
@@ -45,7 +45,7 @@ impl Exchange<'_> {
         noted.1 = self.cx.platform.unix_ms();
     }
 
-    /// Notes the endpoint's answer.
+    /// Logs the endpoint's response.
     pub(super) fn note_received(&self, status: u16, headers: &HeaderMap, body: &Bytes) {
         let Some(Notes(noted)) = &self.notes else {
             return;
@@ -63,7 +63,7 @@ impl Exchange<'_> {
     }
 }
 
-/// Returns the address that AWS shows for the one of an integration: that of the service in
+/// Returns the URL that AWS logs for an integration URI: the URL of the service in
 /// `arn:aws:apigateway:REGION:SERVICE:path/PATH`.
 fn address(uri: &str) -> String {
     let Some(rest) = uri.strip_prefix("arn:aws:apigateway:") else {
@@ -76,7 +76,7 @@ fn address(uri: &str) -> String {
     format!("https://{service}.{region}.amazonaws.com/{path}")
 }
 
-/// Returns headers as the log has them, with the trace in front.
+/// Formats headers for the log, with the trace header first.
 fn of_headers(headers: &HeaderMap) -> String {
     let (mut named, _) = event::headers(headers, &[]);
     let trace = named.remove_entry("X-Amzn-Trace-Id");

@@ -1,4 +1,4 @@
-//! A deployed API in the form that requests need. It is made once, of a deployment's snapshot.
+//! A deployed API, compiled for serving requests. It is built once from a deployment's snapshot.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,7 +28,7 @@ pub(crate) struct Program {
     pub(super) api: Entity,
     /// The policy that allows or denies requests.
     pub(super) policy: Option<Policy>,
-    /// The types of bodies that are not text.
+    /// The binary media types.
     pub(super) binary: MediaTypes,
     pub(super) routes: Routes,
     /// The authorizers by id.
@@ -51,7 +51,7 @@ pub(super) struct Resource {
 /// A method.
 #[derive(Debug, Default)]
 pub(super) struct Method {
-    /// The method as AWS shows it.
+    /// The method as AWS returns it.
     pub(super) shown: Entity,
     /// The request validator.
     pub(super) validator: Entity,
@@ -69,13 +69,13 @@ pub(super) struct Integration {
     /// The role that the integration uses.
     pub(super) credentials: Option<String>,
     pub(super) parameters: Vec<Mapping>,
-    /// The parameters that tell answers in the cache apart.
+    /// The parameters that are part of the cache key.
     pub(super) cache_keys: Vec<Mapping>,
     pub(super) templates: Templates,
     pub(super) passthrough: String,
     pub(super) content_handling: Option<String>,
     pub(super) timeout_ms: u64,
-    /// Whether clients get the answer while the function writes it.
+    /// Whether the function's response is streamed to clients.
     pub(super) is_streamed: bool,
     pub(super) responses: Vec<Mapped>,
 }
@@ -91,11 +91,11 @@ pub(super) struct Mapped {
     pub(super) content_handling: Option<String>,
 }
 
-/// Mapping templates by content type. `None`: the template cannot be read, and its requests fail.
+/// Mapping templates by content type. `None`: the template cannot be parsed, and its requests fail.
 pub(super) type Templates = BTreeMap<String, Option<Template>>;
 
 impl Program {
-    /// Makes the program of a deployment.
+    /// Compiles a deployment's snapshot.
     pub(super) fn new(snapshot: Snapshot) -> Self {
         let Snapshot { api, definition } = snapshot;
         let mut routes = Routes::default();
@@ -241,7 +241,7 @@ pub(crate) fn check_patterns(definition: &Definition) -> Result<(), String> {
     }
 }
 
-/// Returns the parameters in the key of the cache. All values of a parameter count.
+/// Returns the cache key parameters. All values of a parameter are included.
 fn cache_keys(shown: &Entity) -> Vec<Mapping> {
     let mapped = shown.map("requestParameters");
     let names = shown.get("cacheKeyParameters").and_then(Value::as_array);

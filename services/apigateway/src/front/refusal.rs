@@ -1,4 +1,4 @@
-//! Requests that API Gateway itself refuses. The gateway responses of the API say what the client
+//! Requests that API Gateway itself rejects. The API's gateway responses define what the client
 //! gets.
 //! <https://docs.aws.amazon.com/apigateway/latest/developerguide/supported-gateway-response-types.html>
 
@@ -13,7 +13,7 @@ use crate::responses::{general, status};
 
 const JSON: &str = "application/json";
 
-/// A refused request.
+/// A rejected request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Refusal {
     /// The type of the gateway response.
@@ -21,7 +21,7 @@ pub(super) struct Refusal {
     /// The value of `x-amzn-ErrorType`.
     error: &'static str,
     message: Option<String>,
-    /// The status, if it is not that of the type.
+    /// The status, if it differs from the type's default.
     status: Option<u16>,
 }
 
@@ -40,7 +40,7 @@ impl Refusal {
         self
     }
 
-    /// No resource has the path and the method.
+    /// No resource matches the path and the method.
     pub(super) fn no_route() -> Self {
         let refusal = Self::new(
             "MISSING_AUTHENTICATION_TOKEN",
@@ -49,7 +49,7 @@ impl Refusal {
         refusal.saying("Missing Authentication Token")
     }
 
-    /// The request is not signed as it should be. The text is that of the signature's check.
+    /// The request signature is missing or invalid. The message comes from the signature check.
     pub(super) fn unsigned(kind: &'static str, error: &'static str, text: &str) -> Self {
         Self::new(kind, error).saying(text)
     }
@@ -59,17 +59,17 @@ impl Refusal {
         Self::new("ACCESS_DENIED", "AccessDeniedException").saying(text)
     }
 
-    /// The request lacks what an authorizer asks for, or the authorizer refuses it.
+    /// The request lacks what an authorizer requires, or the authorizer denies it.
     pub(super) fn unauthorized() -> Self {
         Self::new("UNAUTHORIZED", "UnauthorizedException").saying("Unauthorized")
     }
 
-    /// The client's token has ended.
+    /// The client's token has expired.
     pub(super) fn expired() -> Self {
         Self::unauthorized().saying("The incoming token has expired")
     }
 
-    /// The authorizer gave no answer that can be read. AWS's message is null.
+    /// The authorizer returned no valid response. AWS's message is null.
     pub(super) fn broken_authorizer() -> Self {
         Self::new(
             "AUTHORIZER_CONFIGURATION_ERROR",
@@ -82,12 +82,12 @@ impl Refusal {
         Self::new("INVALID_API_KEY", "ForbiddenException").saying("Forbidden")
     }
 
-    /// The event of the request is larger than a function takes.
+    /// The event of the request is larger than a function accepts.
     pub(super) fn too_large() -> Self {
         Self::new("REQUEST_TOO_LARGE", "RequestTooLongException").saying("Request Too Long")
     }
 
-    /// The client is too fast.
+    /// The client exceeded a rate limit.
     pub(super) fn throttled() -> Self {
         Self::new("THROTTLED", "TooManyRequestsException").saying("Too Many Requests")
     }
@@ -113,14 +113,14 @@ impl Refusal {
         Self::new("UNSUPPORTED_MEDIA_TYPE", "BadRequestException").saying("Unsupported Media Type")
     }
 
-    /// The settings of the API, or the answer of its function, are wrong.
+    /// The API's configuration or its function's response is invalid.
     pub(super) fn broken(status: u16) -> Self {
         let mut refusal = Self::new("DEFAULT_5XX", "InternalServerErrorException");
         refusal.status = Some(status);
         refusal.saying("Internal server error")
     }
 
-    /// The endpoint did not answer in time.
+    /// The endpoint did not respond in time.
     pub(super) fn too_slow() -> Self {
         let refusal = Self::new("INTEGRATION_TIMEOUT", "InternalServerErrorException");
         refusal.saying("Endpoint request timed out")
@@ -138,7 +138,7 @@ impl Refusal {
         matches!(status(self.kind), Some("401" | "403" | "429"))
     }
 
-    /// Returns the response, as the API's gateway responses say.
+    /// Builds the response according to the API's gateway responses.
     pub(super) fn response(&self, exchange: &Exchange<'_>) -> Response<Bytes> {
         let responses = &exchange.program.responses;
         let own = responses
@@ -214,7 +214,8 @@ impl Refusal {
         }
     }
 
-    /// Returns content type and text without a template. The member of a denial has a capital.
+    /// Returns the content type and body without a template. In an access denial, the member name
+    /// is capitalized.
     fn default_body(&self) -> (String, String) {
         let member = match self.kind {
             "ACCESS_DENIED" => "Message",

@@ -1,6 +1,6 @@
-//! The response that a function's answer is. "You can return any of these members, and no others":
-//! `{ "isBase64Encoded": true|false, "statusCode": 200, "headers": {}, "multiValueHeaders": {},
-//! "body": "..." }`.
+//! Converts a function's output to an HTTP response. "You can return any of these members, and no
+//! others": `{ "isBase64Encoded": true|false, "statusCode": 200, "headers": {},
+//! "multiValueHeaders": {}, "body": "..." }`.
 //! <https://docs.aws.amazon.com/apigateway/latest/developerguide/set-up-lambda-proxy-integrations.html>
 
 use std::collections::BTreeMap;
@@ -15,7 +15,7 @@ use serde_json::Value;
 
 use super::refusal::Refusal;
 
-/// The answer of a function.
+/// A function's output.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 struct Answer {
@@ -26,10 +26,10 @@ struct Answer {
     is_base64_encoded: Option<bool>,
 }
 
-/// The headers of the connection, which go under another name.
+/// Connection-level headers, which are sent under a different name.
 const REMAPPED: [&str; 4] = ["connection", "content-length", "date", "server"];
 
-/// Returns the response. `takes_binary`: the client accepts a type that the API says is binary.
+/// Returns the response. `takes_binary`: the client accepts a type that the API declares as binary.
 /// Otherwise AWS sends the text in base64 as it is.
 pub(super) fn response(payload: &[u8], takes_binary: bool) -> Result<Response<Bytes>, Refusal> {
     let malformed = |()| Refusal::broken(502);
@@ -68,7 +68,7 @@ pub(super) fn response(payload: &[u8], takes_binary: bool) -> Result<Response<By
     Ok(response)
 }
 
-/// Returns the status, which may be a text.
+/// Returns the status, which may be a string.
 fn status(given: Option<&Value>) -> Option<StatusCode> {
     let number = match given {
         None | Some(Value::Null) => Some(200),
@@ -77,7 +77,7 @@ fn status(given: Option<&Value>) -> Option<StatusCode> {
         Some(_) => None,
     };
     let number = number.and_then(|number| u16::try_from(number).ok());
-    // A status below 200 is none of a final response.
+    // A final response cannot have a status below 200.
     let status = number.filter(|number| (200..600).contains(number))?;
     StatusCode::from_u16(status).ok()
 }

@@ -1,5 +1,5 @@
-//! The resource that a path belongs to: the most exact one with the method. A name comes before
-//! `{variable}`, and that before `{proxy+}`.
+//! Routes a path to the most specific resource that has the method. A literal segment takes
+//! precedence over `{variable}`, and that over `{proxy+}`.
 //! <https://docs.aws.amazon.com/apigateway/latest/developerguide/api-gateway-method-settings-method-request.html>
 
 use std::collections::BTreeMap;
@@ -10,7 +10,7 @@ use serde_json::{Map, Value};
 
 use super::program::{Method, Resource};
 
-/// The resources below a part of a path.
+/// The resources below a path segment.
 #[derive(Debug, Default)]
 pub(super) struct Routes {
     resource: Option<Arc<Resource>>,
@@ -53,7 +53,7 @@ impl Routes {
         at.resource = Some(resource);
     }
 
-    /// Finds a method by its resource, whatever the path.
+    /// Finds a method by resource id instead of by path.
     pub(super) fn of_resource(&self, id: &str, method: &str) -> Option<Route> {
         let rest = self.rest.as_ref().map(|(_, resource)| resource);
         let mut own = self.resource.iter().chain(rest);
@@ -67,13 +67,13 @@ impl Routes {
 
     /// Finds the method of a request.
     pub(super) fn find(&self, method: &str, path: &str) -> Option<Route> {
-        // Slashes at both ends mean nothing.
+        // Leading and trailing slashes are ignored.
         let path = path.trim_start_matches('/');
         let path = path.strip_suffix('/').unwrap_or(path);
         self.below(method, Some(path).filter(|path| !path.is_empty()))
     }
 
-    /// Finds the method below this part. `path` is the rest of the path.
+    /// Finds the method below this segment. `path` is the rest of the path.
     fn below(&self, method: &str, path: Option<&str>) -> Option<Route> {
         let Some(path) = path else {
             return found(self.resource.as_ref()?, method);
@@ -134,7 +134,7 @@ mod tests {
         routes
     }
 
-    /// The cases with a proxy beside exact resources are those of LocalStack's tests, which ran on
+    /// The cases with a proxy next to exact resources are those of LocalStack's tests, which ran on
     /// AWS.
     #[test]
     fn the_most_exact_resource_with_the_method_answers() {

@@ -1,4 +1,4 @@
-//! The check of a request's body by a model.
+//! Validates request bodies against models.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
@@ -10,7 +10,7 @@ use serde_json::{Map, Value};
 
 use crate::entity::Entity;
 
-/// The models of an API. A validator is made when a request needs it first.
+/// The models of an API. Validators are compiled on first use.
 #[derive(Debug, Default)]
 pub(super) struct Schemas {
     /// The schemas by the names of the models.
@@ -36,8 +36,8 @@ impl Schemas {
         }
     }
 
-    /// Whether a body is as a model says. A model that cannot be read allows nothing, and a
-    /// body whose validation would exceed the limits is rejected.
+    /// Whether a body conforms to a model. A model that cannot be parsed allows nothing, and a body
+    /// whose validation would exceed the limits is rejected.
     pub(super) fn allow(&self, model: &str, body: &Value) -> bool {
         self.validator(model).is_some_and(|(schema, validator)| {
             schema.check_work(body).is_ok() && validator.is_valid(body)
@@ -58,7 +58,8 @@ impl Schemas {
             "definitions": self.definitions,
         });
         let schema = Schema::new(root).ok()?;
-        // The library rejects patterns that are valid only in Java, so it gets their numbers.
+        // The library rejects patterns that are valid only in Java, so it gets their indexes
+        // instead.
         let (sources, patterns): (Vec<_>, Vec<_>) = schema.patterns().clone().into_iter().unzip();
         let mut root = schema.root().clone();
         number_patterns(&mut root, &sources);

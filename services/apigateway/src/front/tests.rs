@@ -1,4 +1,4 @@
-//! Tests of requests at deployed APIs.
+//! Tests of requests to deployed APIs.
 
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex};
@@ -64,7 +64,7 @@ fn json_of(response: &Response<Bytes>) -> Value {
     serde_json::from_slice(response.body()).unwrap()
 }
 
-/// Gives the account a function that answers with its event as the body.
+/// Adds a function that returns its event as the body.
 fn echo(memory: &Memory) {
     memory.function(FUNCTION, |event| {
         let event = String::from_utf8(event.to_vec()).unwrap();
@@ -300,7 +300,7 @@ fn a_method_may_ask_for_a_key_of_a_usage_plan() {
     assert_eq!(get(value), (429, json!({ "message": "Limit Exceeded" })));
 }
 
-/// Gives the account a function that answers with twice its number.
+/// Adds a function that doubles its input.
 fn double(memory: &Memory) {
     memory.function(FUNCTION, |event| {
         let event: Value = serde_json::from_slice(event).unwrap();
@@ -315,7 +315,7 @@ fn double(memory: &Memory) {
     });
 }
 
-/// Returns the answer to preflights as SAM writes it.
+/// Returns the preflight response as SAM writes it.
 fn preflight() -> Value {
     json!({
         "x-amazon-apigateway-integration": {

@@ -1,4 +1,4 @@
-//! Trial requests: `TestInvokeMethod` runs a method of an API that need not be deployed, without
+//! Test invocations: `TestInvokeMethod` runs a method of an API that need not be deployed, without
 //! its authorizer and its API key.
 //! <https://docs.aws.amazon.com/apigateway/latest/developerguide/how-to-test-method.html>
 
@@ -25,7 +25,7 @@ use crate::model::{TestInvokeMethodRequest, TestInvokeMethodResponse};
 use crate::snapshot::Snapshot;
 use crate::stages::authorize_variables;
 
-/// The stage in the ARN of a trial request, as on AWS.
+/// The stage in the ARN of a test invocation, as on AWS.
 const STAGE: &str = "test-invoke-stage";
 /// The spelling of the headers that API Gateway adds to a response.
 const RESPONSE_NAMES: [&str; 3] = ["Content-Length", "Content-Type", "x-amzn-ErrorType"];
@@ -115,7 +115,7 @@ fn trace(cx: &Context) -> String {
     format!("Root=1-{:08x}-{drawn}", cx.platform.unix_ms() / 1_000)
 }
 
-/// Returns a path without the characters that an address cannot have, such as those of `{id}`.
+/// Percent-encodes the characters that a URL cannot contain, such as the braces of `{id}`.
 fn percent(path: &str) -> String {
     path.replace('{', "%7B")
         .replace('}', "%7D")
@@ -131,7 +131,7 @@ fn named(input: &TestInvokeMethodRequest) -> Map<String, Value> {
         .collect()
 }
 
-/// Returns the headers of a request, and that of its trace.
+/// Returns the request headers, including the trace header.
 fn headers(
     cx: &Context,
     one: Option<BTreeMap<String, String>>,

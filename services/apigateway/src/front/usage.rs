@@ -16,7 +16,7 @@ use crate::keys::digest;
 use crate::plans::stages;
 use crate::usage::is_within;
 
-/// Most meters of a kind. The limit is Hearth's own.
+/// The maximum number of meters of each kind. The limit is Hearth's own.
 const METERS_MAX: usize = 20_000;
 
 /// The token buckets of a gateway.
@@ -32,7 +32,7 @@ struct Bucket {
     at_ms: u64,
 }
 
-/// A rate in requests a second, and the number of requests that may come at once.
+/// A rate in requests per second, and the burst size.
 #[derive(Clone, Copy, Debug, PartialEq)]
 struct Rate {
     per_s: f64,
@@ -66,7 +66,7 @@ impl Meters {
     fn is_slow_enough(&self, key: String, rate: Rate, now_ms: u64) -> bool {
         let mut buckets = self.buckets.lock().unwrap_or_else(PoisonError::into_inner);
         if buckets.len() >= METERS_MAX {
-            // A bucket without requests for a minute is full again at any useful rate.
+            // A bucket that has been idle for a minute has refilled at any practical rate.
             buckets.retain(|_, bucket| now_ms.saturating_sub(bucket.at_ms) < 60_000);
         }
         if buckets.len() >= METERS_MAX {
@@ -136,7 +136,7 @@ pub(super) fn check(exchange: &mut Exchange<'_>, route: &Route) -> Result<(), Re
     Ok(())
 }
 
-/// Whether a stage of a plan is that of the request.
+/// Whether a plan's stage is the request's stage.
 fn is_of(stage: &Value, exchange: &Exchange<'_>) -> bool {
     let address = &exchange.address;
     stage["apiId"] == *address.api && stage["stage"] == *address.stage

@@ -8,7 +8,7 @@ use super::exchange::Exchange;
 use super::refusal::Refusal;
 use super::routes::Route;
 
-/// Checks a request as the validator of its method says.
+/// Validates a request according to its method's validator.
 pub(super) fn check(exchange: &Exchange<'_>, route: &Route) -> Result<(), Refusal> {
     let (validator, method) = (&route.method.validator, &route.method.shown);
     if validator.is("validateRequestParameters") {
@@ -37,7 +37,8 @@ pub(super) fn check(exchange: &Exchange<'_>, route: &Route) -> Result<(), Refusa
     Ok(())
 }
 
-/// Whether the body is as the model of its type says. A body of another type is not checked.
+/// Whether the body conforms to the model for its content type. A body of another type is not
+/// checked.
 fn is_allowed(exchange: &Exchange<'_>, route: &Route) -> bool {
     let Some(models) = route.method.shown.map("requestModels") else {
         return true;

@@ -1,4 +1,4 @@
-//! Deployed APIs as OpenAPI documents.
+//! Exports deployed APIs as OpenAPI documents.
 //! <https://docs.aws.amazon.com/apigateway/latest/developerguide/api-gateway-export-api.html>
 
 use bytes::Bytes;
@@ -13,7 +13,7 @@ use crate::errors::{bad, missing};
 use crate::model::{ExportResponse, GetExportRequest, codes};
 use crate::snapshot::Snapshot;
 
-/// The version of a document.
+/// The OpenAPI version of a document.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Version {
     Swagger,
@@ -101,7 +101,7 @@ impl Exporting<'_> {
         let schemas = definition.models.iter().filter_map(|(name, model)| {
             let mut schema: Value = hearth_core::json::from_str(model.text("schema")?).ok()?;
             self.refer(&mut schema);
-            // The models that every API has are no part of a document.
+            // The default models of every API are not exported.
             (model.text("description") != Some("This is a default error schema model")
                 && model.text("description") != Some("This is a default empty schema model"))
             .then(|| (name.clone(), schema))
@@ -140,7 +140,7 @@ impl Exporting<'_> {
         document
     }
 
-    /// Adds AWS's extensions of a document.
+    /// Adds AWS's document-level extensions.
     fn extend(&self, document: &mut Map<String, Value>) {
         if !self.has_extensions {
             return;
@@ -220,7 +220,7 @@ impl Exporting<'_> {
         schemes
     }
 
-    /// Returns the place of the schemas in the document.
+    /// Returns the location of the schemas in the document.
     fn place(&self) -> &'static str {
         match self.version {
             Version::Swagger => "#/definitions/",
@@ -228,7 +228,7 @@ impl Exporting<'_> {
         }
     }
 
-    /// Makes references to models references within the document.
+    /// Rewrites model references as references within the document.
     fn refer(&self, schema: &mut Value) {
         match schema {
             Value::Object(members) => {
@@ -380,7 +380,7 @@ impl Exporting<'_> {
     }
 }
 
-/// Returns an integration as documents have it.
+/// Returns an integration in OpenAPI form.
 fn exported(integration: &Entity) -> Value {
     let lower = |member: &str| integration.text(member).map(str::to_ascii_lowercase);
     let mut shown = integration.only(&[
@@ -415,8 +415,8 @@ fn exported(integration: &Entity) -> Value {
     shown.into()
 }
 
-/// Returns the parameters of a method in the order of AWS's exports. As recorded, it is that of a
-/// `HashMap` of Java: by the places of the names in a table that grows with the number of names.
+/// Returns the parameters of a method in the order of AWS's exports. As recorded, it is the order
+/// of a Java `HashMap`: by the buckets of the names in a table that grows with the number of names.
 fn in_order(parameters: Option<&Map<String, Value>>) -> Vec<(&String, &Value)> {
     let mut all: Vec<_> = parameters.into_iter().flatten().collect();
     let places = (all.len() * 4).div_ceil(3).next_power_of_two().max(16);

@@ -1,4 +1,4 @@
-//! Methods of an OpenAPI document's operations.
+//! Imports an OpenAPI document's operations as methods.
 
 use hearth_kit::Error;
 use serde_json::{Map, Value, json};
@@ -23,7 +23,7 @@ fn name_of(key: &str) -> Option<String> {
 }
 
 impl Importing<'_> {
-    /// Makes the methods of a path.
+    /// Creates the methods of a path.
     pub(super) fn path_methods(
         &self,
         (api, resource): (&str, &str),
@@ -166,7 +166,7 @@ impl Importing<'_> {
     }
 }
 
-/// Returns the integration that an operation asks for.
+/// Returns the integration that an operation specifies.
 fn integration(
     asked: &Value,
     (method, resource): (&str, &str),

@@ -2,9 +2,9 @@
 //! each REST API by such a document.
 //! <https://docs.aws.amazon.com/apigateway/latest/developerguide/api-gateway-swagger-extensions.html>
 //!
-//! - `methods` makes methods of operations.
-//! - `security` makes authorizers, and says which of them a method has.
-//! - `schemas` makes models.
+//! - `methods` creates methods from operations.
+//! - `security` creates authorizers, and assigns them to methods.
+//! - `schemas` creates models.
 //! - `export` writes documents.
 
 pub(crate) mod export;
@@ -132,7 +132,7 @@ pub(crate) struct Importing<'a> {
     parameters: &'a Parameters,
 }
 
-/// The names in a document by which operations refer to other parts, with the ids of those parts.
+/// Maps the names that a document's operations refer to, to the ids of the imported entities.
 #[derive(Debug, Default)]
 pub(crate) struct Known {
     /// The request validators.
@@ -220,7 +220,7 @@ impl Importing<'_> {
         apis::check(api)
     }
 
-    /// Sets the endpoint configuration that the document or the request's parameters ask for.
+    /// Sets the endpoint configuration that the document or the request's parameters specify.
     fn endpoint(&self, api: &mut Entity) -> Result<(), Error> {
         let mut endpoint = Map::new();
         if let Some(is_disabled) = disables_default_endpoint(self.document) {
@@ -275,7 +275,7 @@ impl Importing<'_> {
         }
     }
 
-    /// Returns the path in front of all others, which the parameter `basepath` chooses.
+    /// Returns the prefix of all paths, which the parameter `basepath` chooses.
     /// <https://docs.aws.amazon.com/apigateway/latest/developerguide/api-gateway-import-api-basePath.html>
     fn base_path(&self) -> String {
         let mode = self
@@ -305,7 +305,7 @@ impl Importing<'_> {
         }
     }
 
-    /// Returns the id of the resource with a path. Makes the resource, and those above it, if they
+    /// Returns the id of the resource with a path. Creates the resource and its ancestors if they
     /// are missing.
     fn resource(&self, definition: &mut Definition, path: &str) -> Result<String, Error> {
         let root = definition

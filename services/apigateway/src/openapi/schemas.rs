@@ -1,4 +1,4 @@
-//! Models of an OpenAPI document's schemas.
+//! Imports an OpenAPI document's schemas as models.
 
 use serde_json::{Value, json};
 
@@ -6,11 +6,11 @@ use super::Importing;
 use crate::definition::Definition;
 use crate::entity::new_id;
 
-/// The beginning of the addresses by which models refer to each other.
+/// The prefix of the URLs by which models refer to each other.
 const MODELS: &str = "https://apigateway.amazonaws.com/restapis";
 
 impl Importing<'_> {
-    /// Makes the models of all schemas.
+    /// Creates a model for each schema.
     pub(super) fn models(&self, api: &str, definition: &mut Definition) {
         let document = self.document;
         let schemas = document.get("definitions");
@@ -58,7 +58,7 @@ impl Importing<'_> {
     }
 }
 
-/// Replaces references within the document by the addresses of models.
+/// Replaces references within the document by the URLs of models.
 fn refer(schema: &mut Value, api: &str) {
     match schema {
         Value::Object(members) => {

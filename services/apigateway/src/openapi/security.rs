@@ -1,4 +1,4 @@
-//! Authorizers of an OpenAPI document's security schemes.
+//! Imports an OpenAPI document's security schemes as authorizers.
 
 use serde_json::{Value, json};
 
@@ -18,7 +18,7 @@ impl Importing<'_> {
         }
     }
 
-    /// Makes the authorizers.
+    /// Creates the authorizers.
     pub(super) fn authorizers(&self, definition: &mut Definition, known: &mut Known) {
         for (name, scheme) in self.schemes().as_object().into_iter().flatten() {
             let Some(asked) = scheme.get(AUTHORIZER) else {

@@ -1,5 +1,5 @@
-//! The API that a request is for: by the host in AWS's form, by the path where no domain leads to
-//! the gateway, or by a custom domain.
+//! Finds the API that a request targets: by an AWS-style host name, by the path if no domain points
+//! to the gateway, or by a custom domain.
 
 use std::sync::Arc;
 
@@ -12,12 +12,12 @@ use crate::documents::{Api, Domain, Stage};
 use crate::settings::{Settings, Staged};
 use crate::sockets::connections;
 
-/// The beginning of the paths of APIs at any host.
+/// The path prefix that reaches APIs on any host.
 pub(crate) const PREFIX: &str = "/_aws/execute-api/";
 const LABEL: &str = "execute-api.";
 const DEFAULT: &str = "$default";
 
-/// The API of a request.
+/// The API and stage that a request targets.
 #[derive(Clone, Debug)]
 pub(crate) struct Address {
     pub(crate) account: AccountId,
@@ -51,7 +51,7 @@ fn host(parts: &Parts) -> (String, Option<u16>) {
 
 /// Returns the owner of the API that a request is for, if there is one.
 pub(crate) fn owner(mirror: &Mirror, parts: &Parts) -> Option<AccountId> {
-    // Most requests are decided by their path alone.
+    // For most requests the path alone is enough.
     if let Some(rest) = parts.uri.path().strip_prefix(PREFIX) {
         let id = rest.split('/').next().unwrap_or(rest);
         return mirror.owner(Api::KIND, id);
@@ -70,7 +70,7 @@ pub(crate) fn find(mirror: &Mirror, parts: &Parts) -> Option<Address> {
         };
         return of_api(mirror, id, rest, (domain, port));
     }
-    // SDKs without an address of their own for this operation send it to the cluster's address.
+    // SDKs without a custom endpoint for this operation send it to the cluster's endpoint.
     if !domain.contains(LABEL)
         && let Some(id) = connections::id_of(path)
     {
@@ -107,7 +107,7 @@ pub(crate) fn find(mirror: &Mirror, parts: &Parts) -> Option<Address> {
     })
 }
 
-/// Finds the stage, which is the first part of the path, unless the stage is `$default`.
+/// Finds the stage, which is the first path segment, unless the stage is `$default`.
 fn of_api(
     mirror: &Mirror,
     id: &str,

@@ -1,4 +1,4 @@
-//! A request to an API, with all that events and expressions have of it.
+//! A request to an API, with all the data that events and expressions need.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ use serde_json::{Map, Value};
 use super::address::Address;
 use crate::settings::Staged;
 
-/// A request at its route.
+/// A request that has been matched to a route.
 #[derive(Debug)]
 pub(crate) struct Asked<'a> {
     pub(crate) cx: &'a Context,
@@ -26,7 +26,7 @@ pub(crate) struct Asked<'a> {
     pub(crate) client: Client,
 }
 
-/// The facts that an authorizer found out about the client.
+/// What an authorizer established about the client.
 #[derive(Clone, Debug, Default)]
 pub(crate) enum Client {
     #[default]
@@ -38,7 +38,7 @@ pub(crate) enum Client {
         claims: Map<String, Value>,
         scopes: Vec<String>,
     },
-    /// The answer of a function.
+    /// A Lambda authorizer's response.
     Function {
         principal: Option<String>,
         context: Map<String, Value>,

@@ -1,4 +1,4 @@
-//! The check of a client at a route: by a signature, a token or a function.
+//! Authorizes a client for a route: by a signature, a token or a function.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ use super::mapping::expand;
 use super::{event, refusal};
 use crate::program::{Access, Authorizer, Check, Route};
 
-/// Checks the client of a request. The error is the answer.
+/// Authorizes the client of a request. The error is the response to send.
 pub(crate) async fn check(asked: &Asked<'_>, route: &Route) -> Result<Client, Refusal> {
     check_with(asked, route, None).await
 }
@@ -47,7 +47,7 @@ pub(crate) async fn check_with(
     }
 }
 
-/// The answer to a client that may not call a route.
+/// The response to a client that may not call a route.
 type Refusal = Box<Response<Bytes>>;
 
 fn forbidden() -> Refusal {
@@ -63,7 +63,7 @@ fn unauthorized() -> Refusal {
 }
 
 /// Checks the signature, and the signer's permission to invoke the API. HTTP APIs have no policies
-/// of their own, so the signer must be of the same account.
+/// of their own, so the signer must belong to the same account.
 fn signer(asked: &Asked<'_>) -> Result<Client, Refusal> {
     let signer = verify_signature(asked.cx, &asked.parts, &asked.body);
     let signer = signer.map_err(|_| forbidden())?;
@@ -113,7 +113,7 @@ async fn token(
     )))
 }
 
-/// Asks a function, or uses its answer to an earlier request with the same identity.
+/// Calls a Lambda authorizer, or uses its cached response for the same identity.
 async fn function(
     asked: &Asked<'_>,
     authorizer: &Authorizer,
@@ -194,7 +194,7 @@ async fn invoked(
     hearth_core::json::from_slice(&payload).map_err(|_| failed())
 }
 
-/// Returns the client if the function's answer allows the request. Source:
+/// Returns the client if the function's response allows the request. Source:
 /// <https://docs.aws.amazon.com/apigateway/latest/developerguide/http-api-lambda-authorizer.html>
 pub(super) fn decided(
     answer: &Map<String, Value>,

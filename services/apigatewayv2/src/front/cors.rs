@@ -1,6 +1,6 @@
-//! The CORS headers of an HTTP API with a CORS configuration. The API itself answers preflights,
-//! and "API Gateway ignores CORS headers returned from your backend integration". Source:
-//! <https://docs.aws.amazon.com/apigateway/latest/developerguide/http-api-cors.html>
+//! The CORS headers of an HTTP API with a CORS configuration. The API itself responds to
+//! preflights, and "API Gateway ignores CORS headers returned from your backend integration".
+//! Source: <https://docs.aws.amazon.com/apigateway/latest/developerguide/http-api-cors.html>
 
 use http::header::{
     ACCESS_CONTROL_ALLOW_CREDENTIALS, ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS,
@@ -21,14 +21,14 @@ const OWN: [HeaderName; 6] = [
     ACCESS_CONTROL_MAX_AGE,
 ];
 
-/// Whether a request is a browser's question before its real request.
+/// Whether a request is a CORS preflight.
 pub(crate) fn is_preflight(method: &Method, asked: &HeaderMap) -> bool {
     method == Method::OPTIONS
         && asked.contains_key(ORIGIN)
         && asked.contains_key(ACCESS_CONTROL_REQUEST_METHOD)
 }
 
-/// Sets the headers of an answer.
+/// Sets the CORS headers of a response.
 pub(crate) fn apply(cors: &Cors, asked: &HeaderMap, answer: &mut HeaderMap, is_preflight: bool) {
     for name in &OWN {
         answer.remove(name);
@@ -64,7 +64,8 @@ pub(crate) fn apply(cors: &Cors, asked: &HeaderMap, answer: &mut HeaderMap, is_p
     }
 }
 
-/// Whether a configured origin allows the one of a request: `https://*` allows all of a scheme.
+/// Whether a configured origin matches the request's origin: `https://*` allows every origin with
+/// that scheme.
 fn allows(configured: &str, origin: &HeaderValue) -> bool {
     let origin = origin.as_bytes().to_ascii_lowercase();
     let configured = configured.to_ascii_lowercase();
@@ -74,7 +75,7 @@ fn allows(configured: &str, origin: &HeaderValue) -> bool {
     }
 }
 
-/// Sets a list. A list that cannot stand in a header is omitted.
+/// Sets a header to a list. A list that is not a valid header value is omitted.
 fn put(answer: &mut HeaderMap, name: HeaderName, list: &[String]) {
     if !list.is_empty()
         && let Ok(value) = HeaderValue::try_from(list.join(","))

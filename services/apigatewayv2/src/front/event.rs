@@ -11,7 +11,7 @@ use serde_json::{Map, Value, json};
 
 use super::asked::{Asked, Client};
 
-/// Returns the event in a format.
+/// Builds the event in the given payload format.
 pub(crate) fn document(asked: &Asked<'_>, is_new: bool) -> Value {
     let (body, is_base64) = request::body(&asked.parts.headers, &asked.body);
     let mut event = match is_new {
@@ -26,14 +26,14 @@ pub(crate) fn document(asked: &Asked<'_>, is_new: bool) -> Value {
     event
 }
 
-/// Removes the members that format 2.0 has only where they have a value.
+/// Removes the null members that format 2.0 omits.
 pub(crate) fn without_nulls(event: &mut Value) {
     if let Value::Object(members) = event {
         members.retain(|_, value| !value.is_null());
     }
 }
 
-/// Returns a map, or null in the place of an empty one.
+/// Returns a map, or null instead of an empty one.
 fn filled(map: &BTreeMap<String, String>) -> Value {
     match map.is_empty() {
         true => Value::Null,
@@ -50,7 +50,7 @@ fn headers<'a>(asked: &'a Asked<'_>, hidden: &[http::HeaderName]) -> BTreeMap<&'
     request::headers(&asked.parts.headers, connection, hidden)
 }
 
-/// Returns the members of format 2.0 that events of authorizers have, too.
+/// Returns the members of format 2.0 that authorizer events share.
 pub(crate) fn new(asked: &Asked<'_>) -> Value {
     let query = asked.parts.uri.query().unwrap_or_default();
     let cookies = request::cookies(&asked.parts.headers);

@@ -21,7 +21,8 @@ use super::mapping::expand;
 use super::{event, refusal};
 use crate::program::{Integration, function_arn};
 
-/// The content type of an answer that names none. AWS's own test tool has it from the service.
+/// The content type of a response that specifies none. AWS's own test tool copies it from the
+/// service.
 const UNNAMED: &str = "text/plain; charset=utf-8";
 
 /// The characters of a decoded path parameter that are encoded again in a URL. Otherwise `9%3F` and
@@ -70,7 +71,7 @@ fn failed() -> Response<Bytes> {
     refusal(StatusCode::INTERNAL_SERVER_ERROR, "Internal Server Error")
 }
 
-/// Runs the integration of a route, within its time.
+/// Runs the integration of a route, with its timeout.
 pub(crate) async fn run(mut asked: Asked<'_>, integration: &Integration) -> Response<Bytes> {
     let platform = &asked.cx.platform;
     let time = Duration::from_millis(integration.timeout_ms);
@@ -125,8 +126,9 @@ async fn invoke(asked: &Asked<'_>, integration: &Integration) -> Response<Bytes>
     response
 }
 
-/// Invokes the function in a URI, and returns its answer. `None`: the function failed, or may not
-/// be invoked. The permission is that of the role, if there is one, and else the function's policy.
+/// Invokes the function in a URI and returns its response, or `None` if it failed or may not be
+/// invoked. The call is authorized by the role if there is one, and otherwise by the function's
+/// policy.
 pub(crate) async fn call_function(
     cx: &Context,
     (uri, role): (&str, Option<&str>),
@@ -146,7 +148,7 @@ pub(crate) async fn call_function(
     (!invoked.is_error).then_some(invoked.payload)
 }
 
-/// Passes the request on to a web server. `{proxy}` in the server's address is the parameter of the
+/// Forwards the request to a web server. `{proxy}` in the server's URL is the parameter of the
 /// route's path.
 async fn fetch(asked: &Asked<'_>, integration: &Integration) -> Response<Bytes> {
     const OF_THE_CONNECTION: [HeaderName; 5] =
@@ -258,7 +260,7 @@ fn json_response(status: StatusCode, body: &Value) -> Response<Bytes> {
     response
 }
 
-/// Returns a parameter in the type that the service wants.
+/// Converts a parameter to the type that the service expects.
 fn member(name: &str, value: String) -> Value {
     if NUMBERS.contains(&name)
         && let Ok(number) = value.parse::<i64>()

@@ -1,5 +1,5 @@
-//! The values that each gateway keeps for a stage between requests: keys of issuers, answers of
-//! authorizers, and the requests of the last moment. They end with every change of the stage.
+//! The state that each gateway caches per stage: issuer keys, authorizer responses and throttling
+//! buckets. Every change to the stage resets it.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -9,19 +9,19 @@ use serde_json::{Map, Value};
 
 use crate::settings::Throttle;
 
-/// The highest number of answers that are kept for a stage. The limit is Hearth's own.
+/// The maximum number of cached authorizer responses per stage. The limit is Hearth's own.
 const ANSWERS_MAX: usize = 10_000;
 
 /// Values by name, each with a time in milliseconds since 1970.
 type Timed<T> = Mutex<HashMap<String, (u64, T)>>;
 
-/// The values of one stage.
+/// The cached state of one stage.
 #[derive(Debug, Default)]
 pub(crate) struct Kept {
     pub(crate) keys: Keys,
-    /// The answers of authorizers, and the times at which they end.
+    /// Authorizer responses and their expiry times.
     answers: Timed<Arc<Map<String, Value>>>,
-    /// The requests that each route may still begin, and the time of that number.
+    /// The tokens left for each route, and when that count was updated.
     tokens: Timed<f64>,
 }
 
@@ -30,14 +30,14 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl Kept {
-    /// Returns the answer of an authorizer.
+    /// Returns a cached authorizer response.
     pub(crate) fn answer(&self, identity: &str, now_ms: u64) -> Option<Arc<Map<String, Value>>> {
         let answers = lock(&self.answers);
         let (ends_ms, answer) = answers.get(identity)?;
         (now_ms < *ends_ms).then(|| Arc::clone(answer))
     }
 
-    /// Keeps an answer. The oldest answers give way to new ones.
+    /// Caches an authorizer response, evicting the oldest ones if needed.
     pub(crate) fn keep_answer(
         &self,
         identity: String,
@@ -54,7 +54,7 @@ impl Kept {
         answers.insert(identity, (ends_ms, answer));
     }
 
-    /// Whether a request may begin now. The rule is a token bucket, as on AWS.
+    /// Whether a request may start now. The rule is a token bucket, as on AWS.
     pub(crate) fn admits(&self, route: &str, throttle: Throttle, now_ms: u64) -> bool {
         let mut tokens = lock(&self.tokens);
         let most = throttle.burst.max(throttle.rate).max(0.0);

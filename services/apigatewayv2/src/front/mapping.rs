@@ -1,5 +1,4 @@
-//! Expressions, and the changes of requests and answers that an integration has (parameter
-//! mapping). Source:
+//! Expressions and parameter mapping: how an integration modifies requests and responses. Source:
 //! <https://docs.aws.amazon.com/apigateway/latest/developerguide/http-api-parameter-mapping.html>
 
 use std::collections::BTreeMap;
@@ -13,7 +12,7 @@ use serde_json::Value;
 
 use super::asked::Asked;
 
-/// The characters of a query's names and values that stay as they are.
+/// The characters left unescaped in query names and values.
 const IN_QUERY: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'-')
     .remove(b'.')
@@ -24,7 +23,7 @@ const IN_QUERY: &AsciiSet = &NON_ALPHANUMERIC
 const EXPANDED_MAX_BYTES: usize = 1 << 20;
 
 /// Returns a text with its expressions replaced: `$request.header.a`, or `a${context.stage}b`. An
-/// unknown variable is an empty text, and `None` is too long a result.
+/// unknown variable expands to an empty string. Returns `None` if the result is too long.
 pub(crate) fn expand(text: &str, variable: impl Fn(&str) -> Option<String>) -> Option<String> {
     if let Some(name) = text.strip_prefix('$')
         && !name.starts_with('{')
@@ -94,7 +93,7 @@ impl Asked<'_> {
         }
     }
 
-    /// Changes the request as an integration wants it. `None` if a value is too long.
+    /// Applies an integration's request mappings. `None` if a value is too long.
     pub(crate) fn change(&mut self, changes: &BTreeMap<String, String>) -> Option<()> {
         for (place, expression) in changes {
             let value = expand(expression, |name| self.variable(name))?;
@@ -136,7 +135,7 @@ impl Asked<'_> {
         }
     }
 
-    /// Changes the answer of an integration. `None` if a value is too long.
+    /// Applies an integration's response mappings. `None` if a value is too long.
     pub(crate) fn change_answer(
         &self,
         answer: &mut Response<Bytes>,

@@ -1,10 +1,10 @@
 //! Requests to the APIs themselves. This file has the order of the steps.
 //!
 //! - `address` finds the API and the stage, and `crate::program` the route.
-//! - `authorizer` checks the client.
+//! - `authorizer` authorizes the client.
 //! - `integration` runs a function or another server. `event` is the function's input.
-//! - `mapping` changes requests and answers by expressions.
-//! - `kept` has what a stage keeps between requests.
+//! - `mapping` changes requests and responses by expressions.
+//! - `kept` has the per-stage caches.
 
 pub(crate) mod address;
 pub(crate) mod asked;
@@ -38,7 +38,7 @@ use crate::program::Program;
 use crate::settings::Staged;
 use crate::sockets;
 
-/// Returns the addresses that the service serves itself.
+/// Returns the HTTP frontend for the URLs that the service serves itself.
 pub(crate) fn front() -> Front {
     Front {
         name: "HttpApi",
@@ -48,7 +48,7 @@ pub(crate) fn front() -> Front {
     }
 }
 
-/// Returns an answer of the gateway itself: `{"message":"Not Found"}`.
+/// Returns the gateway's own error response: `{"message":"Not Found"}`.
 pub(crate) fn refusal(status: StatusCode, message: &str) -> Response<Bytes> {
     let mut response = Response::new(Bytes::from(json!({"message": message}).to_string()));
     *response.status_mut() = status;
@@ -171,7 +171,7 @@ async fn answer(cx: &Context, address: Address, (parts, body): (Parts, Bytes)) -
     response
 }
 
-/// Returns a line of the access log. The variables of the answer are still open.
+/// Returns an access log line. The response variables are not yet substituted.
 fn line(asked: &Asked<'_>, format: &str) -> String {
     access_log::line(format, |name| match name {
         "status" | "responseLength" | "responseLatency" => Some(format!("$context.{name}")),

@@ -1,4 +1,4 @@
-//! Requests to APIs on a platform in memory.
+//! Requests to APIs on the in-memory platform.
 
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex};

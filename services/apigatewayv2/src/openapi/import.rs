@@ -11,7 +11,7 @@ use crate::answers::bad_request;
 use crate::documents::{Definition, Kind, Object, text};
 use crate::rules;
 
-/// An API that was read.
+/// An API parsed from a document.
 #[derive(Debug)]
 pub(super) struct Imported {
     pub(super) api: Object,
@@ -22,7 +22,7 @@ pub(super) struct Imported {
 /// The security schemes of a document: the type of authorization, and the ID of the authorizer.
 type Schemes = BTreeMap<String, (&'static str, Option<String>)>;
 
-/// Reads a document. `base` says what becomes of the path of its server: `ignore` or `prepend`.
+/// Reads a document. `base` says how to treat the server's base path: `ignore` or `prepend`.
 pub(super) fn read(
     document: &Value,
     base: &str,
@@ -112,7 +112,7 @@ fn api(document: &Value) -> Object {
     api
 }
 
-/// Returns the path of the first server, without a slash at its end.
+/// Returns the path of the first server, without a trailing slash.
 fn base_path(document: &Value) -> String {
     let server = &document["servers"][0];
     let url = server["url"].as_str().unwrap_or_default();
@@ -126,7 +126,8 @@ fn base_path(document: &Value) -> String {
         .to_owned()
 }
 
-/// Returns the key of an operation's route. `None`: the member of a path is no operation.
+/// Returns the key of an operation's route. Returns `None` if this member of the path item is not
+/// an operation.
 fn key(prefix: &str, path: &str, method: &str, operation: &Value) -> Option<String> {
     const METHODS: [&str; 7] = ["get", "put", "post", "delete", "options", "head", "patch"];
     let is_default = path.trim_start_matches('/') == "$default";
@@ -182,7 +183,7 @@ fn authorizers(
     Ok(schemes)
 }
 
-/// Adds a part with its ID, after the checks of any part.
+/// Adds a part with its ID, after the usual checks.
 fn add(imported: &mut Imported, kind: Kind, mut part: Object, id: String) -> Result<String, Error> {
     part.insert(format!("{kind:?}Id"), id.clone().into());
     rules::complete(kind, &mut part, false);

@@ -68,7 +68,7 @@ fn document(members: &Object) -> Result<Value, Error> {
     }
 }
 
-/// Reads the API of a request.
+/// Parses the API in a request's document.
 fn imported(cx: &Context, members: &Object) -> Result<import::Imported, Error> {
     let base = text(members, "Basepath").unwrap_or("ignore");
     let imported = import::read(&document(members)?, base, || id(cx, 7))?;
@@ -141,7 +141,7 @@ pub(crate) fn reimport<'a>(
     })
 }
 
-/// Returns the API as a document, as it is or as a stage has it.
+/// Exports the API as a document, either its current state or as deployed to a stage.
 pub(crate) fn export<'a>(cx: &'a Context, _: &'static str, members: Members) -> Running<'a> {
     Box::pin(async move {
         let members = members.named;

@@ -1,6 +1,6 @@
 //! The open connections of WebSocket APIs, and the operations by which functions reach them:
 //! `@connections`. A connection is open at one gateway. A document names that gateway, so that the
-//! others pass requests on to it. Source:
+//! others forward requests to it. Source:
 //! <https://docs.aws.amazon.com/apigateway/latest/developerguide/apigateway-how-to-call-websocket-api-connections.html>
 
 use std::collections::{BTreeMap, HashMap};
@@ -27,12 +27,12 @@ use crate::front::address::Address;
 use crate::front::refusal;
 use crate::settings::Settings;
 
-/// The beginning of the paths of connections, after the stage.
+/// The path prefix of connections, after the stage.
 pub(crate) const PREFIX: &str = "/@connections/";
-/// The header of a request that another gateway passed on. Such a request is never passed on again.
+/// Marks a request that another gateway forwarded. Such a request is never forwarded again.
 const RELAYED: HeaderName = HeaderName::from_static("x-hearth-relayed");
 const ERROR_TYPE: HeaderName = HeaderName::from_static("x-amzn-errortype");
-/// The life of a document: no connection is open for more than two hours.
+/// The lifetime of a document: no connection is open for more than two hours.
 const PLACE_MAX_MS: u64 = 3 * 3_600_000;
 /// "WebSocket message payload size: 128 KB".
 const MESSAGE_MAX_BYTES: usize = 128 << 10;
@@ -51,8 +51,8 @@ pub(crate) struct Connection {
 }
 
 impl Connection {
-    /// Makes a connection with a new ID. The ID contains the API and the stage, so that the request
-    /// of a function needs no other address.
+    /// Creates a connection with a new ID. The ID contains the API and the stage, so a function's
+    /// request needs nothing else to locate it.
     pub(super) fn new(cx: &Context, address: &Address, stage: &str, parts: &Parts) -> Self {
         let place = format!("{}/{stage}/{}", address.api.id, id(cx, 10));
         let port = address.port.map(|port| format!(":{port}"));
@@ -84,13 +84,13 @@ pub(crate) fn place_of(id: &str) -> Option<(String, String)> {
     Some((place.next()?, place.next()?))
 }
 
-/// Returns the ID in the path of a request, if the path is that of a connection.
+/// Returns the ID in the path of a request, if the path is a connection path.
 pub(crate) fn id_of(path: &str) -> Option<String> {
     let id = path.strip_prefix(PREFIX)?;
     Some(percent_decoded(id.as_bytes()))
 }
 
-/// The gateway of a connection. The name of the document is `API/CONNECTION`.
+/// The gateway that holds a connection. The name of the document is `API/CONNECTION`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct Place {
     gateway: String,
@@ -121,7 +121,7 @@ impl Connections {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Notes a message in either direction.
+    /// Records a message in either direction.
     pub(super) fn touch(&self, cx: &Context, id: &str) {
         if let Some(open) = self.all().get_mut(id) {
             open.active_ms = cx.platform.unix_ms();
@@ -129,7 +129,7 @@ impl Connections {
     }
 }
 
-/// Makes a connection known to all gateways. Returns `false` if it must end.
+/// Registers a connection with all gateways. Returns `false` if it must be closed.
 pub(super) async fn open(cx: &Context, connection: &Connection, client: Sender<Message>) -> bool {
     let open = Open {
         client,
@@ -160,7 +160,7 @@ pub(super) async fn open(cx: &Context, connection: &Connection, client: Sender<M
     is_known
 }
 
-/// Forgets a connection that has ended.
+/// Deregisters a closed connection.
 pub(super) async fn close(cx: &Context, connection: &Connection) {
     cx.part::<Connections>().all().remove(&connection.id);
     forget(cx, &connection.document()).await;
@@ -169,12 +169,12 @@ pub(super) async fn close(cx: &Context, connection: &Connection) {
 async fn forget(cx: &Context, document: &str) {
     if let Some(mut plan) = cx.attempts().next() {
         plan.remove::<Place>(document);
-        // A document that stays is removed when the next request finds no connection.
+        // A leftover document is removed when the next request finds no connection.
         let _ = cx.commit(plan).await;
     }
 }
 
-/// Forgets the connections of gateways that ended without doing so.
+/// Removes the connections of gateways that exited without deregistering them.
 pub(crate) fn keep_up(cx: &Context) -> Kept<'_> {
     Box::pin(async move {
         let now_ms = cx.platform.unix_ms();
@@ -206,7 +206,7 @@ fn connection_closed() -> Response<Bytes> {
     failed(StatusCode::GONE, "GoneException", "The connection is gone.")
 }
 
-/// Answers the request of a function about a connection.
+/// Handles a function's request about a connection.
 pub(super) async fn serve(
     cx: &Context,
     address: &Address,
@@ -243,7 +243,7 @@ pub(super) async fn serve(
     }
 }
 
-/// Carries out a request about a connection of this gateway.
+/// Handles a request for a connection on this gateway.
 async fn here(
     cx: &Context,
     (id, mut open): (&str, Open),
@@ -284,7 +284,7 @@ async fn here(
     response
 }
 
-/// Passes a request on to the gateway of the connection.
+/// Forwards a request to the gateway that holds the connection.
 async fn elsewhere(
     cx: &Context,
     document: &str,
@@ -314,7 +314,7 @@ async fn elsewhere(
     }
 }
 
-/// Forgets a connection whose gateway has ended or does not know it.
+/// Deregisters a connection whose gateway has exited or does not know it.
 async fn lost(cx: &Context, document: &str) -> Response<Bytes> {
     forget(cx, document).await;
     connection_closed()

@@ -1,4 +1,4 @@
-//! The events that functions get of WebSocket APIs. Source:
+//! The events that functions receive from WebSocket APIs. Source:
 //! <https://docs.aws.amazon.com/apigateway/latest/developerguide/apigateway-websocket-api-mapping-template-reference.html>
 
 use base64::Engine as _;
@@ -90,7 +90,7 @@ pub(super) fn disconnect(cx: &Context, connection: &Connection) -> Value {
     })
 }
 
-/// Returns what all events of a connection have of its authorizer.
+/// Returns the authorizer data included in all events of a connection.
 pub(super) fn authorizer(client: &Client) -> Option<Map<String, Value>> {
     let Client::Function { principal, context } = client else {
         return None;

@@ -1,4 +1,4 @@
-//! Integrations that map messages and answers by templates: `AWS`, `HTTP` and `MOCK`. Source:
+//! Integrations that map messages and responses by templates: `AWS`, `HTTP` and `MOCK`. Source:
 //! <https://docs.aws.amazon.com/apigateway/latest/developerguide/apigateway-websocket-api-data-mapping.html>
 
 use std::collections::BTreeMap;
@@ -41,14 +41,14 @@ pub(crate) struct Mapped {
 #[derive(Debug, Default)]
 struct Templates {
     selection: String,
-    /// `None`: the template cannot be read, and its messages fail.
+    /// `None`: the template cannot be parsed, and its messages fail.
     all: BTreeMap<String, Option<Template>>,
 }
 
 /// An integration response.
 #[derive(Debug)]
 struct Answer {
-    /// The selected texts. `None`: the response is the default.
+    /// The selection pattern. `None` for the default response.
     pattern: Option<JavaRegex>,
     templates: Templates,
 }
@@ -123,7 +123,8 @@ impl Mapped {
         }))
     }
 
-    /// Returns the response for a selected text, or an error if the text is too long for a pattern.
+    /// Returns the response for a selection value, or an error if the text is too long for a
+    /// pattern.
     fn response(&self, text: &str) -> Result<Option<&Answer>, LimitExceeded> {
         for response in &self.responses {
             if let Some(pattern) = &response.pattern
@@ -189,8 +190,8 @@ impl Message<'_> {
         rendered.ok().map(|rendered| rendered.text.into())
     }
 
-    /// Has the endpoint of an integration answer. `None`: the settings are wrong, or the endpoint
-    /// cannot be reached.
+    /// Calls an integration's endpoint. Returns `None` if the configuration is invalid or the
+    /// endpoint is unreachable.
     pub(super) async fn answer(
         &self,
         (integration, uri): (&Integration, String),
@@ -265,7 +266,7 @@ impl Message<'_> {
         }
     }
 
-    /// Returns the request to an endpoint. `None` if the body is too large for the mappings.
+    /// Builds the request to an endpoint. `None` if the body is too large for the mappings.
     fn sent(
         &self,
         (integration, mut uri): (&Integration, String),

@@ -35,10 +35,10 @@ use crate::front::{program_of, refusal};
 use crate::program::{Access, Integration, Program, Route};
 use crate::settings::Staged;
 
-/// The messages of a connection that functions work on at the same time. The limit is Hearth's own.
+/// The maximum number of messages processed concurrently per connection. The limit is Hearth's own.
 const AT_A_TIME: usize = 8;
 
-/// Answers a request at a WebSocket API.
+/// Handles a request to a WebSocket API.
 pub(crate) async fn serve(
     cx: &Context,
     address: Address,
@@ -117,7 +117,7 @@ fn count(cx: &Context, api: &str) {
     cx.used(cx.account(), SOCKET_MESSAGES, &api, 1);
 }
 
-/// Serves an open connection until its end.
+/// Serves an open connection until it closes.
 async fn talk(cx: Context, connection: Connection, socket: Socket) {
     let Socket { incoming, outgoing } = socket;
     if !connections::open(&cx, &connection, outgoing.clone()).await {
@@ -134,7 +134,7 @@ async fn talk(cx: Context, connection: Connection, socket: Socket) {
             }
             if let Some(answer) = on_message(cx, connection, message).await {
                 count(cx, &connection.api.id);
-                // The client may have left in the meantime.
+                // The client may have disconnected in the meantime.
                 let _ = outgoing.send(answer).await;
             }
         }
@@ -186,7 +186,8 @@ async fn on_message(cx: &Context, connection: &Connection, message: Message) -> 
     let own = |key: &str| !["$connect", "$disconnect"].contains(&key);
     let named = program.named(&key).filter(|route| own(&route.key));
     let route = named.or_else(|| program.named("$default"));
-    // Only `$connect` can check a client. Earlier releases stored checks for other routes too.
+    // Only `$connect` can authorize a client. Earlier releases stored authorizers for other routes
+    // too.
     let Some(route) = route.filter(|route| matches!(route.access, Access::Open)) else {
         return refused("Forbidden");
     };

@@ -1,4 +1,4 @@
-//! A WebSocket API on a platform in memory.
+//! A WebSocket API on the in-memory platform.
 
 use std::sync::{Arc, Mutex};
 
@@ -15,8 +15,7 @@ use crate::tests::Cluster;
 
 const FUNCTION: &str = "arn:aws:lambda:us-east-1:123456789012:function:f";
 
-/// Makes an API whose function answers with the event's body. Returns the ID, and the list of
-/// events.
+/// Creates an API whose function returns the event's body. Returns the ID, and the list of events.
 fn api(cluster: &Cluster) -> (String, Arc<Mutex<Vec<Value>>>) {
     let events = Arc::new(Mutex::new(Vec::new()));
     let seen = Arc::clone(&events);
@@ -145,7 +144,7 @@ fn a_client_and_functions_talk_in_both_directions() {
     assert_eq!(kinds, ["CONNECT", "MESSAGE", "MESSAGE", "DISCONNECT"]);
 }
 
-/// Makes an API with templates in front of [`FUNCTION`]. Returns the path of its stage.
+/// Creates an API with templates in front of [`FUNCTION`]. Returns the path of its stage.
 fn mapped(cluster: &Cluster) -> String {
     let api = json!({
         "Name": "mapped", "ProtocolType": "WEBSOCKET",
@@ -203,7 +202,7 @@ fn mapped(cluster: &Cluster) -> String {
     format!("/_aws/execute-api/{}/prod", id.as_str().unwrap())
 }
 
-/// Integrations without a proxy get the message by a template, and answer by one.
+/// Non-proxy integrations map both the message and the response with templates.
 #[test]
 fn messages_and_answers_are_mapped() {
     let cluster = Cluster::new();

@@ -108,7 +108,7 @@ fn remove_shared(expected: &Value, actual: &mut Value, owners: &BTreeSet<String>
     }
 }
 
-/// The check of the resources of a stack.
+/// Checks a stack's resources for drift.
 struct Check {
     /// The context of the stack's role, or of the caller.
     cx: Context,

@@ -36,7 +36,7 @@ pub(super) fn remove_references(expected: &mut Value, actual: &mut Value) {
     });
 }
 
-/// Returns the physical resources with masks for the attributes that are data and not identifiers.
+/// Returns the physical resources with their data attributes masked. Identifiers are not masked.
 pub(super) fn without_data(resources: &BTreeMap<String, Resource>) -> BTreeMap<String, Physical> {
     let masked = |(name, resource): (&String, &Resource)| {
         let mut physical = resource.physical.clone()?;
@@ -55,7 +55,7 @@ pub(super) fn without_data(resources: &BTreeMap<String, Resource>) -> BTreeMap<S
     resources.iter().filter_map(masked).collect()
 }
 
-/// Evaluates each member by itself, because a function may fail with a mask.
+/// Evaluates each member separately, because a function may fail on a masked value.
 fn evaluate(value: &Value, scope: &Scope<'_>) -> Value {
     match value
         .as_object()
@@ -69,13 +69,13 @@ fn evaluate(value: &Value, scope: &Scope<'_>) -> Value {
     }
 }
 
-/// The JSON pointers of the properties of a resource that are made from secrets.
+/// The JSON pointers of the properties of a resource that are derived from secrets.
 #[derive(Debug, Default)]
 pub(super) struct Secrets(Vec<String>);
 
 impl Secrets {
-    /// Evaluates properties with the real values and with masks. What differs is made from a secret,
-    /// whichever functions it has passed through.
+    /// Evaluates properties with the real values and with masks. What differs is derived from a
+    /// secret, whichever functions it has passed through.
     pub(super) fn of(declared: &Value, scopes: [&Scope<'_>; 2]) -> Self {
         let [real, masked] = scopes.map(|scope| evaluate(declared, scope));
         let mut secrets = Self::default();

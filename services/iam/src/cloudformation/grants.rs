@@ -1,4 +1,4 @@
-//! The types of IAM that give one policy to one identity, or users to a group.
+//! The IAM resource types that attach one policy to one identity, or add users to a group.
 
 use std::collections::BTreeSet;
 
@@ -6,7 +6,7 @@ use hearth_kit::Failure;
 use hearth_kit::cloudformation::{Job, Physical, Type, physical, text};
 use serde_json::{Value, json};
 
-/// Makes the type of an inline policy: name, noun of the identity.
+/// Defines the resource type of an inline policy: name, noun of the identity.
 macro_rules! inline_policy {
     ($name:literal, $noun:literal) => {
         Type {
@@ -49,7 +49,7 @@ async fn put(job: &Job<'_>, noun: &str) -> Result<Physical, Failure> {
     Ok(physical(id, Value::Null, handle))
 }
 
-/// Adds the users to the group, and takes those out that the template lost.
+/// Adds the users to the group, and removes those that are no longer in the template.
 async fn members(job: &Job<'_>) -> Result<Physical, Failure> {
     let group = job.text("GroupName");
     let users = job.property("Users").and_then(Value::as_array);

@@ -1,4 +1,4 @@
-//! The types of IAM.
+//! The IAM resource types.
 
 use std::collections::BTreeSet;
 
@@ -95,7 +95,7 @@ pub(super) const TYPES: &[Type] = &[
     },
 ];
 
-/// Returns the name of an identity's member with its name: `RoleName`.
+/// Returns the member that holds an identity's name: `RoleName`.
 fn name_of(noun: &str) -> String {
     format!("{noun}Name")
 }
@@ -171,7 +171,7 @@ async fn update(job: &Job<'_>, noun: &str) -> Result<Physical, Failure> {
 /// no longer has. Those of other resources, such as `AWS::IAM::Policy`, stay.
 async fn grant(job: &Job<'_>, noun: &str, id: &str) -> Result<(), Failure> {
     let name = name_of(noun);
-    // The old ones go first, because their number is limited.
+    // The old ones are removed first, because their number is limited.
     if job.before.is_some() {
         strip(job, noun, |property, entry| {
             let is_entry = |item: &Value| text(item.get("PolicyName").unwrap_or(item)) == entry;

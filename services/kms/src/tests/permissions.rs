@@ -19,7 +19,7 @@ fn policies_and_grants_decide_about_users() {
     let again = client.ok("CreateGrant", grant);
     assert_eq!(made, again);
 
-    // The default policy leaves the decision to IAM, where the user has nothing.
+    // The default policy delegates to IAM, where the user has no permissions.
     client.become_user(&own, "bob");
     assert!(
         client

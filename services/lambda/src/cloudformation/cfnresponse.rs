@@ -1,5 +1,5 @@
-//! The module with which functions answer as custom resources. AWS adds one with the same names to
-//! functions whose code is in the template. Source:
+//! The module that functions use to respond as custom resources. AWS adds one with the same names
+//! to functions whose code is in the template. Source:
 //! <https://docs.aws.amazon.com/AWSCloudFormation/latest/UserGuide/cfn-lambda-function-code-cfnresponsemodule.html>
 
 /// The module `cfnresponse` for Python.

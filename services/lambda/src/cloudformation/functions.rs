@@ -1,4 +1,4 @@
-//! The types of Lambda.
+//! Lambda's CloudFormation resource types.
 
 use std::io::{Cursor, Write as _};
 use std::time::Duration;
@@ -15,9 +15,9 @@ use zip::write::SimpleFileOptions;
 use super::cfnresponse;
 
 const SERVICE: &str = "lambda";
-/// The pause between two looks at a function that is being prepared.
+/// The polling interval while a function is being prepared.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
-/// The most looks: ten minutes.
+/// The maximum number of polls: ten minutes.
 const LOOKS_MAX: u32 = 12_000;
 /// The properties of a function that have operations of their own, or belong to its code.
 const APART: [&str; 6] = [
@@ -115,7 +115,7 @@ pub(super) const TYPES: &[Type] = &[
     ),
 ];
 
-/// Returns the code of a function as the operations take it. Text in the template becomes an archive.
+/// Returns the code of a function in the operations' format. Inline code becomes an archive.
 fn code(job: &Job<'_>) -> Result<Value, Failure> {
     let mut code = job.property("Code").cloned().unwrap_or_default();
     let inline = code
@@ -136,7 +136,8 @@ fn code(job: &Job<'_>) -> Result<Value, Failure> {
     Ok(code)
 }
 
-/// Returns an archive with the code of a template, and the module with which custom resources answer.
+/// Returns an archive with the code of a template, and the module that custom resources use to
+/// respond.
 fn archive(runtime: &str, inline: &str) -> Result<Vec<u8>, zip::result::ZipError> {
     let files = match runtime.starts_with("nodejs") {
         true => [
@@ -180,7 +181,7 @@ async fn create_function(job: &Job<'_>) -> Result<Physical, Failure> {
         .call(SERVICE, "CreateFunction", Value::Object(input))
         .await
     {
-        // The step was done before, and its gateway died then.
+        // The step already ran, and its gateway died afterwards.
         Err(failure) if failure.is_taken() && job.is_own("FunctionName") => {}
         made => drop(made?),
     }
@@ -208,7 +209,7 @@ async fn update_function(job: &Job<'_>) -> Result<Physical, Failure> {
     }
     let is_of_code = |name: &String| name == "Code" || name == "Architectures";
     let is_of_configuration = |name: &String| !is_of_code(name) && !APART.contains(&name.as_str());
-    // The configuration is first, as on AWS: new code may need new variables and layers.
+    // The configuration is updated first, as on AWS: new code may need new variables and layers.
     if job.changed.iter().any(is_of_configuration) {
         let mut input = configuration(job);
         input.insert("FunctionName".to_owned(), name.into());
@@ -386,7 +387,7 @@ async fn add_permission(job: &Job<'_>) -> Result<Physical, Failure> {
         .call(SERVICE, "AddPermission", Value::Object(input))
         .await
     {
-        // The id is random, so that the statement is the one of this step.
+        // The id is random, so the existing statement must be from this step.
         Err(failure) if failure.is_taken() => {}
         made => drop(made?),
     }

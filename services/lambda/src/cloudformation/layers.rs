@@ -1,4 +1,4 @@
-//! The types of Lambda's layers.
+//! The resource types of Lambda layers.
 
 use hearth_kit::Failure;
 use hearth_kit::cloudformation::{Job, Physical, Type, member, physical};
@@ -57,7 +57,7 @@ async fn layer_permission(job: &Job<'_>) -> Result<Physical, Failure> {
     Ok(physical(id.as_str(), json!({ "Id": id }), handle))
 }
 
-/// Runs an operation that takes what the handle has.
+/// Calls an operation with the resource's handle as its input.
 async fn layer_version(job: &Job<'_>, operation: &str) -> Result<(), Failure> {
     let handle = job
         .before

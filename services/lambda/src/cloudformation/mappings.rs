@@ -1,5 +1,5 @@
-//! The type of event source mappings. Lambda refuses to change or delete a mapping during a step,
-//! so each step is waited for, as on AWS.
+//! The resource type of event source mappings. Lambda rejects updating or deleting a mapping during
+//! a state transition, so each one is awaited, as on AWS.
 
 use std::time::Duration;
 
@@ -15,9 +15,9 @@ const ROW: Row = Row {
     answer: "UUID",
     path: &[],
 };
-/// The pause between two looks at a mapping.
+/// The polling interval for a mapping.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
-/// The most looks: ten seconds. A step takes a quarter of a second.
+/// The maximum number of polls: ten seconds. A transition takes a quarter of a second.
 const LOOKS_MAX: u32 = 200;
 
 pub(super) const TYPES: &[Type] = &[Type {
@@ -52,7 +52,8 @@ async fn update(job: &Job<'_>) -> Result<Physical, Failure> {
     Ok(settled(job, mapping).await)
 }
 
-/// Waits for the end of a step. The mapping exists, so the stack keeps it even if no look succeeds.
+/// Waits for a state transition to complete. The mapping exists, so the stack keeps it even if
+/// every poll fails.
 async fn settled(job: &Job<'_>, mapping: Physical) -> Physical {
     for _ in 0..LOOKS_MAX {
         let input = json!({ "UUID": mapping.id });

@@ -1,5 +1,5 @@
-//! Tests of the configurations made from requests: defaults, conditions, and members that are kept
-//! without effect.
+//! Tests of the configurations built from requests: defaults, conditions, and members that are
+//! stored without effect.
 
 use crate::{FunctionRuntimeConfig, TenancyConfig, VpcConfig};
 

@@ -20,11 +20,11 @@ use crate::invoke::{Invocation, Trace, enter, prepare, run};
 use crate::names::resolve;
 use crate::part::lambda;
 
-/// The pause after the first look for an operation whose checkpoint is still on its way, in
-/// milliseconds. Each pause is longer than the last one by the same time.
+/// The initial polling delay for an operation whose checkpoint has not been committed yet, in
+/// milliseconds. Each further delay grows by the same amount.
 const LOOK_MS: u64 = 200;
 
-/// The end of a chained invocation.
+/// The outcome of a chained invocation.
 pub(super) struct ChainedOutcome {
     status: Status,
     payload: Option<String>,
@@ -48,15 +48,15 @@ impl ChainedOutcome {
     }
 }
 
-/// Returns the end of a job's id for the operation that a checkpoint starts. A checkpoint has the
-/// same token when it is sent again, and no other checkpoint has that token.
+/// Returns the job id suffix for the operation that a checkpoint starts. A checkpoint has the same
+/// token when it is sent again, and no other checkpoint has that token.
 pub(super) fn job(token: &str, id: &str) -> String {
     let mut name = hex::encode(sha2::Sha256::digest(format!("{token}/{id}")));
     name.truncate(16);
     name
 }
 
-/// Carries out the chained invocation of an operation.
+/// Runs the chained invocation of an operation.
 pub(super) async fn carry_out(cx: &Context, job: &Job, id: &str) -> Result<Turn, ApiError> {
     let head = store::head(cx, &job.key).await?;
     let head = head.ok_or_else(store::not_found)?.value;
@@ -69,7 +69,7 @@ pub(super) async fn carry_out(cx: &Context, job: &Job, id: &str) -> Result<Turn,
                 let pause = LOOK_MS.saturating_mul(u64::from(job.turns.max(1)));
                 Turn::Again(cx.platform.unix_ms().saturating_add(pause))
             }
-            // The checkpoint was refused, and its token is no longer valid.
+            // The checkpoint was rejected, and its token is no longer valid.
             false => Turn::Done,
         });
     };
@@ -78,13 +78,13 @@ pub(super) async fn carry_out(cx: &Context, job: &Job, id: &str) -> Result<Turn,
         return Ok(Turn::Done);
     }
     if operation.status != Status::Started {
-        // The gateway that ended the operation may have been lost before it woke the execution.
+        // The gateway that completed the operation may have been lost before it woke the execution.
         wake_for(cx, &head, state.entries).await?;
         return Ok(Turn::Done);
     }
     let end = match invoke(cx, &head, operation, job).await {
         Ok(Some(end)) => end,
-        // The end of the other execution settles the operation.
+        // The operation is completed when the other execution finishes.
         Ok(None) => return Ok(Turn::Done),
         Err(refused) if refused.status().is_client_error() && refused.status() != 429 => {
             let error = error(refused.code().name, refused.message());
@@ -118,7 +118,7 @@ async fn as_role(cx: &Context, head: &Head) -> Result<Context, ApiError> {
     })
 }
 
-/// Invokes the function. `None`: the invocation is an execution of its own.
+/// Invokes the function. Returns `None` if the invocation is an execution of its own.
 async fn invoke(
     cx: &Context,
     head: &Head,
@@ -156,7 +156,8 @@ async fn invoke(
             execution: job.key.clone(),
             id: operation.id.clone(),
         };
-        // The id of the job makes the name, so that a second turn starts no second execution.
+        // The name is derived from the job id, so a second run of the job does not start a second
+        // execution.
         let name = job.id.replace('/', "-");
         let start = Begin {
             name: Some(&name),
@@ -187,7 +188,7 @@ async fn invoke(
     Ok(Some(ChainedOutcome::new(result, Some(target))))
 }
 
-/// Returns the end of an execution for the operation that waits for it.
+/// Returns the outcome of an execution for the operation that waits for it.
 pub(super) fn end(cx: &Context, head: &Head, state: &State) -> ChainedOutcome {
     let (payload, error) = match head.status {
         Status::TimedOut => {
@@ -210,7 +211,7 @@ pub(super) fn end(cx: &Context, head: &Head, state: &State) -> ChainedOutcome {
     }
 }
 
-/// Ends the operation of a chained invocation, and wakes its execution.
+/// Completes the operation of a chained invocation, and wakes its execution.
 pub(super) async fn settle(
     cx: &Context,
     key: &str,

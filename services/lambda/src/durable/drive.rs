@@ -1,5 +1,5 @@
-//! The work of a job: the function is invoked as long as there is something new for it, and at the
-//! end the result goes to its receiver.
+//! Drives an execution: invokes the function while there are updates for it, and finally delivers
+//! the result to its receiver.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -27,13 +27,13 @@ use crate::errors::api_error;
 use crate::invoke::{Invocation, Trace, prepare};
 use crate::part::{Lambda, lambda};
 
-/// The largest part of the operations that an invocation's event has, in bytes. Each byte may take
-/// two in the event, which has at most 6 MB. The function asks for the rest.
+/// The maximum size of the operations in an invocation's event, in bytes. Each byte may take two in
+/// the event, which is limited to 6 MB. The function requests the rest.
 const EVENT_MAX: usize = 2_900_000;
-/// The pause after a failure of the store, in milliseconds.
+/// The backoff after a failure of the store, in milliseconds.
 const PAUSE_MS: u64 = 1_000;
 
-/// Does the next turn of a job.
+/// Runs one turn of a job.
 pub(super) async fn carry_out(cx: &Context, job: &Job) -> Turn {
     let done = match &job.work {
         Work::Drive => drive(cx, job).await,
@@ -85,7 +85,7 @@ struct Invoked {
     updated_operation_ids: Vec<String>,
 }
 
-/// Returns the operations from a place on, as far as they fit, and the place of the next one.
+/// Returns as many operations as fit, starting at an index, and the index of the next one.
 pub(super) fn page(
     arn: &str,
     state: &State,
@@ -188,12 +188,13 @@ async fn run_once(cx: &Context, head: &Head, run: &str, event: Bytes) -> Output 
     }
 }
 
-/// Whether a refused invocation would be refused again. A function that is being made answers 409.
+/// Whether a rejected invocation would be rejected again. A function that is being created
+/// returns 409.
 fn is_final(status: u16) -> bool {
     (400..500).contains(&status) && !matches!(status, 409 | 429)
 }
 
-/// Reads the error of a function that broke off.
+/// Reads the error of a function that crashed.
 pub(super) fn of_function(payload: &[u8]) -> ErrorObject {
     let document: Value = hearth_core::json::from_slice(payload).unwrap_or_default();
     let text = |name: &str| {
@@ -211,7 +212,7 @@ pub(super) fn of_function(payload: &[u8]) -> ErrorObject {
     }
 }
 
-/// Returns the answer for a client that waits for an ended execution.
+/// Returns the response for a client that waits for a completed execution.
 pub(super) fn outcome(head: &Head, state: &State) -> InvokeOutcome {
     let execution = state.execution();
     let failure = execution.and_then(|one| one.error.as_ref());
@@ -251,7 +252,7 @@ pub(super) fn outcome(head: &Head, state: &State) -> InvokeOutcome {
     }
 }
 
-/// Hands the result of an ended execution to its receiver, and notes that.
+/// Delivers a completed execution's result to its receiver, and records that.
 async fn finish(cx: &Context, job: &Job, draft: &Draft) -> Result<(), ApiError> {
     match &draft.head.facts.receiver {
         Receiver::Nobody => {
@@ -264,7 +265,7 @@ async fn finish(cx: &Context, job: &Job, draft: &Draft) -> Result<(), ApiError> 
         }
         Receiver::Destinations => to_destinations(cx, draft).await?,
     }
-    // A result that was not handed over has another turn, which must not tell this twice.
+    // If the result was not delivered, the job runs again, and must not send this event twice.
     send_status(cx, &draft.head).await;
     store::note_handed_over(cx, &job.key, &draft.head.facts.id).await
 }

@@ -1,5 +1,5 @@
-//! The life of an execution: when its function is invoked, and what an ended invocation means. All
-//! of it is decided on values, and `drive` does what was decided.
+//! The lifecycle of an execution: when its function is invoked, and how an invocation's result is
+//! handled. This module is pure logic, and `drive` executes its decisions.
 //!
 //! ```text
 //!            claim                    release: PENDING, or a failure with attempts left
@@ -9,8 +9,8 @@
 //!     +-------------------> ended
 //! ```
 //!
-//! A message of the log, the job, drives the execution. Another message may come for a callback.
-//! The newest message that invoked the function is the job, and all others end.
+//! A log message, the job, drives the execution. Another message may come for a callback. The
+//! newest message that invoked the function is the job, and all others are dropped.
 
 use std::collections::BTreeMap;
 
@@ -21,21 +21,21 @@ use serde_json::Value;
 use super::state::{About, Change, Entry, Kind, State, Status, error};
 use crate::ErrorObject;
 
-/// The number of invocations in a row that may fail.
+/// The maximum number of consecutive failed invocations.
 const FAILURES_MAX: u32 = 5;
-/// The same number for answers that wait for nothing.
+/// The same limit for responses that are not waiting for anything.
 const IDLE_MAX: u32 = 3;
-/// The pause after a failed invocation, in milliseconds.
+/// The backoff after a failed invocation, in milliseconds.
 const PAUSE_MS: u64 = 5_000;
-/// The pause after an invocation that found no place, in milliseconds.
+/// The backoff after an invocation that found no capacity, in milliseconds.
 const BUSY_PAUSE_MS: u64 = 1_000;
 /// "An execution with a paused timeout still times out 366 days after it started."
 const PAUSED_MAX_MS: u64 = 366 * 86_400_000;
-/// The time after which a due execution without an invocation counts as forgotten, in milliseconds.
+/// The time after which a due execution without an invocation counts as orphaned, in milliseconds.
 const FORGOTTEN_MS: u64 = 60_000;
 const INVALID: &str = "InvalidParameterValueException";
 
-/// The unchanging facts about an execution.
+/// The immutable properties of an execution.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) struct Facts {
     /// The last part of the ARN.
@@ -57,7 +57,7 @@ pub(super) struct Facts {
     pub(super) receiver: Receiver,
 }
 
-/// The receiver of an execution's result, beside the clients that ask for it.
+/// The receiver of an execution's result, besides the clients that request it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) enum Receiver {
     Nobody,
@@ -70,7 +70,7 @@ pub(super) enum Receiver {
     },
 }
 
-/// An invocation under way.
+/// An invocation in progress.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) struct Run {
     pub(super) id: String,
@@ -83,10 +83,10 @@ pub(super) struct Run {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) struct Pause {
     pub(super) at: u64,
-    /// Whether the time limit of the execution waits too.
+    /// Whether the execution's timeout is paused too.
     pub(super) holds_time: bool,
     pub(super) reason: Option<String>,
-    /// The client's token of the request.
+    /// The request's client token.
     pub(super) token: Option<String>,
 }
 
@@ -98,29 +98,29 @@ pub(super) struct Head {
     pub(super) ended: Option<u64>,
     /// The number of stored pages of the journal.
     pub(super) pages: u32,
-    /// The message of the log that drives the execution. Empty: there was none yet, or the receiver
+    /// The log message that drives the execution. Empty if there was none yet, or if the receiver
     /// has the result.
     pub(super) job: String,
     pub(super) run: Option<Run>,
-    /// The number of the last entry that the function knows.
+    /// The number of the last entry that the function has seen.
     pub(super) seen: u32,
-    /// The time of an invocation that must come without a change.
+    /// When the function must be invoked even if nothing changes.
     pub(super) next: Option<u64>,
     failures: u32,
-    /// The last checkpoint: its token for clients, and the first entry of its answer.
+    /// The last checkpoint: its token for clients, and the first entry of its response.
     pub(super) last: Option<(String, u32)>,
     pub(super) pause: Option<Pause>,
     pub(super) times: Times,
 }
 
-/// The times of an execution, in milliseconds.
+/// The timestamps of an execution, in milliseconds.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Times {
-    /// The time at which a job must go on with the execution.
+    /// The time at which a job must resume the execution.
     pub(super) due: u64,
-    /// The time by which pauses have moved the time limit.
+    /// How much pauses have extended the time limit.
     held: u64,
-    /// The last signs of life of open callbacks, by the places of the operations.
+    /// The last heartbeat of each open callback, by operation index.
     pub(super) heartbeats: BTreeMap<usize, u64>,
 }
 
@@ -152,7 +152,7 @@ impl Head {
     }
 }
 
-/// An execution under change, with the new entries of its journal.
+/// An execution being modified, with the new entries of its journal.
 #[derive(Clone, Debug)]
 pub(super) struct Draft {
     pub(super) head: Head,
@@ -168,26 +168,26 @@ pub(super) enum Next {
     Invoke { run: String, changed: Vec<String> },
     /// Nothing is due before this time.
     Wait(u64),
-    /// The execution has ended, and its receiver must get the result.
+    /// The execution has completed, and its receiver must get the result.
     Finish,
     /// Another job drives the execution.
     Leave,
 }
 
-/// The end of an invocation.
+/// The result of an invocation.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Output {
     Succeeded(Option<String>),
     Failed(ErrorObject),
     Pending,
-    /// The function broke off, and may be invoked again.
+    /// The function crashed, and may be invoked again.
     Broken(ErrorObject),
     /// The function did not run.
     Busy,
 }
 
 impl Output {
-    /// Reads the answer of a function.
+    /// Parses a function's response.
     pub(super) fn read(payload: &[u8]) -> Self {
         let invalid = |text: &str| Self::Failed(error(INVALID, text));
         let Ok(Value::Object(answer)) = hearth_core::json::from_slice(payload) else {
@@ -218,7 +218,7 @@ impl Output {
 }
 
 impl Draft {
-    /// Begins an execution.
+    /// Starts an execution.
     pub(super) fn begin(facts: Facts, input: String) -> Self {
         let first = Entry {
             about: Some(About {
@@ -264,7 +264,7 @@ impl Draft {
         self.new.push(entry);
     }
 
-    /// Notes the changes that have happened by themselves until now.
+    /// Records the time-driven changes that are due by now.
     pub(super) fn pass(&mut self, now: u64) {
         if self.head.ended.is_none() {
             for entry in self.state.due(now) {
@@ -284,7 +284,7 @@ impl Draft {
         facts.started.saturating_add(limit_ms.min(PAUSED_MAX_MS))
     }
 
-    /// Notes a sign of life of a callback, if its silence has a limit.
+    /// Records a callback's heartbeat, if it has a heartbeat timeout.
     pub(super) fn hear(&mut self, id: &str, now: u64) {
         let Some(place) = self.state.place(id) else {
             return;
@@ -298,7 +298,7 @@ impl Draft {
         }
     }
 
-    /// Returns the time at which a job must go on with the execution.
+    /// Returns the time at which a job must resume the execution.
     pub(super) fn due(&self, now: u64) -> u64 {
         match self.has_news() && self.head.pause.is_none() {
             true => now,
@@ -306,26 +306,26 @@ impl Draft {
         }
     }
 
-    /// Returns the time at which the execution goes on by itself.
+    /// Returns the time at which the execution continues by itself.
     fn next_due(&self) -> u64 {
         let next = self.head.next.filter(|_| self.head.pause.is_none());
         let all = [self.state.next_due(), next].into_iter().flatten();
         all.fold(self.limit(), u64::min)
     }
 
-    /// Whether the function does not know a change.
+    /// Whether there are updates that the function has not seen.
     fn has_news(&self) -> bool {
         self.state.changed(self.head.seen).next().is_some()
     }
 
-    /// Ends the execution. `job` is the message that hands the result over.
+    /// Completes the execution. `job` is the message that delivers the result.
     pub(super) fn end(&mut self, entry: Entry, job: &str) {
         job.clone_into(&mut self.head.job);
         self.state.apply(entry.clone());
         self.take(vec![entry]);
     }
 
-    /// Adds entries that the state has already. One of them may end the execution.
+    /// Adds entries that the state already contains. One of them may complete the execution.
     pub(super) fn take(&mut self, entries: Vec<Entry>) {
         let own = &self.head.facts.id;
         let last = entries.iter().rfind(|entry| entry.id == *own);
@@ -336,7 +336,7 @@ impl Draft {
         self.new.extend(entries);
     }
 
-    /// Makes the entry for the end of the execution.
+    /// Builds the execution's final journal entry.
     pub(super) fn ending(&self, status: Status, now: u64) -> Entry {
         Entry::new(now, &self.head.facts.id, Change::To(status))
     }
@@ -357,7 +357,7 @@ impl Draft {
         true
     }
 
-    /// Takes the execution for a job, and decides about the next step. `run` is the id of the next
+    /// Claims the execution for a job, and decides the next step. `run` is the id of the next
     /// invocation.
     pub(super) fn claim(&mut self, job: &str, run: String, now: u64) -> Next {
         if self.head.ended.is_some() {
@@ -388,7 +388,7 @@ impl Draft {
                 false => Next::Leave,
             };
         }
-        // A run of this job's own was lost together with its gateway.
+        // This job's own invocation was lost with its gateway.
         let is_due = self.head.run.is_some() || self.head.next.is_some_and(|at| at <= now);
         if !is_due && !self.has_news() {
             return match is_own {
@@ -413,7 +413,7 @@ impl Draft {
         Next::Invoke { run, changed }
     }
 
-    /// Notes the end of an invocation, unless another one has replaced it.
+    /// Records the result of an invocation, unless another one has replaced it.
     pub(super) fn release(&mut self, (job, run): (&str, &str), output: Output, now: u64) {
         if self.head.ended.is_some() {
             return;
@@ -438,7 +438,7 @@ impl Draft {
                 return self.end(entry, job);
             }
             Output::Failed(error) => (0, error, 0),
-            // An invocation that a pause has ended comes again.
+            // An invocation that a pause interrupted is repeated.
             Output::Pending
                 if self.state.is_waiting() || self.has_news() || self.head.next.is_some() =>
             {

@@ -1,4 +1,4 @@
-//! The operations on executions: checkpoints of functions, and questions and changes of clients.
+//! The operations on executions: checkpoints from functions, and queries and changes from clients.
 
 use hearth_aws_protocol::ApiError;
 use hearth_core::name::Scope;
@@ -33,7 +33,7 @@ use crate::{
 /// "The default is 100 and the maximum allowed is 1000."
 const PAGE_DEFAULT: usize = 100;
 const PAGE_MAX: usize = 1_000;
-/// The maximum size of the operations in one answer, in bytes. The largest input fits.
+/// The maximum size of the operations in one response, in bytes. The largest input fits.
 const STATE_MAX: usize = 8 << 20;
 
 fn page_size(sent: Option<i32>) -> usize {
@@ -52,15 +52,15 @@ fn invalid_token() -> ApiError {
     invalid("Invalid checkpoint token")
 }
 
-/// Returns the place that a marker names.
+/// Returns the index encoded in a marker.
 fn place(marker: Option<&str>) -> Result<usize, ApiError> {
     let marker = marker.filter(|marker| !marker.is_empty());
     let place = marker.map(str::parse).transpose();
     Ok(place.map_err(|_| invalid("Invalid marker"))?.unwrap_or(0))
 }
 
-/// Whether an update counts as an operation on the bill. The one that starts a wait counts, and the
-/// one that ends a step.
+/// Whether an update is billed as an operation. Starting a wait is billed, and so is completing a
+/// step.
 fn is_billed(update: &OperationUpdate) -> bool {
     let action = update.action.as_str();
     match update.type_.as_str() {
@@ -124,7 +124,7 @@ pub(crate) async fn checkpoint(
         }
         draft.head.last = repeated.clone().map(|token| (token, before));
         if draft.head.pause.is_some() {
-            // The function must come again for what this answer leaves out.
+            // The function must be invoked again to get what this response omits.
             draft.head.next = Some(now);
         }
         Ok(before)
@@ -335,8 +335,8 @@ pub(crate) async fn delete(
     Ok(DeleteDurableExecutionResponse::default())
 }
 
-/// Ends the callback that an id names, and wakes its execution. `None`: the callback gives a sign
-/// of life.
+/// Completes the callback with this id and wakes its execution. `None` means that the callback only
+/// sends a heartbeat.
 async fn answer(
     cx: &Context,
     id: String,
@@ -365,7 +365,7 @@ async fn answer(
         return Ok(());
     }
     // The gateway that closed the callback may have been lost before it woke the execution. Then
-    // the client sends its answer again.
+    // the client sends its response again.
     wake_for(cx, &draft.head, draft.state.entries).await?;
     if is_open {
         return Ok(());

@@ -1,6 +1,6 @@
-//! The jobs of executions: messages of the log that wake an execution, or that carry out a chained
-//! invocation. Each gateway leases due jobs, and says again and again that it still has them. The
-//! job of a lost gateway is another one's after its lease.
+//! Execution jobs: log messages that wake an execution or run a chained invocation. Each gateway
+//! leases due jobs and keeps renewing the leases. If a gateway is lost, another one takes over its
+//! jobs when the leases expire.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -23,34 +23,34 @@ use crate::codes;
 use crate::errors::api_error;
 
 const KIND: &str = "lambda/durable";
-/// The time for which no other gateway gets a job.
+/// How long a leased job is hidden from other gateways.
 const LEASE: Duration = Duration::from_secs(15);
 const RENEW_EVERY: Duration = Duration::from_secs(4);
 /// The longest wait for a due job.
 const WAIT: Duration = Duration::from_secs(10);
-/// The pause after a failed request.
+/// The backoff after a failed request.
 const PAUSE: Duration = Duration::from_millis(500);
-/// The maximum number of simultaneous jobs for each group of the log.
+/// The maximum number of concurrent jobs for each group of the log.
 const JOBS: usize = 256;
 
-/// The work of a job.
+/// What a job does.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) enum Work {
-    /// Invokes the execution's function as long as there is something new.
+    /// Invokes the execution's function as long as there are updates for it.
     Drive,
-    /// Carries out the chained invocation that an operation stands for.
+    /// Runs the chained invocation that an operation represents.
     Chain(String),
 }
 
-/// The end of a job's turn.
+/// The outcome of one turn of a job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Turn {
     Done,
-    /// The job has more to do at this time.
+    /// The job must run again at this time.
     Again(u64),
 }
 
-/// A job that this gateway has.
+/// A job that this gateway has leased.
 #[derive(Debug)]
 pub(super) struct Job {
     pub(super) id: String,
@@ -62,7 +62,7 @@ pub(super) struct Job {
     pub(super) turns: u32,
 }
 
-/// Wakes an execution. The same id again is the same job.
+/// Wakes an execution. Jobs are deduplicated by id.
 pub(super) async fn wake(cx: &Context, head: &Head, id: String) -> Result<(), ApiError> {
     let key = key(&head.facts.function, &head.facts.name);
     send(cx, id, &key, &Work::Drive, Bytes::new()).await
@@ -97,7 +97,7 @@ pub(super) async fn send(
     kept.map_err(api_error)
 }
 
-/// Does all jobs until the gateway ends.
+/// Processes jobs until the gateway exits.
 pub(super) async fn work(cx: &Context) {
     let groups = loop {
         match cx.platform.messages().groups().await {
@@ -108,7 +108,7 @@ pub(super) async fn work(cx: &Context) {
     join_all((0..groups).map(|group| serve(cx, group))).await;
 }
 
-/// Does the jobs of one group.
+/// Processes the jobs of one group.
 async fn serve(cx: &Context, group: u32) {
     let mut jobs = FuturesUnordered::new();
     loop {
@@ -149,7 +149,7 @@ async fn next(cx: &Context, group: u32, room: usize) -> Vec<Leased> {
     }
 }
 
-/// Does one turn of a job and tells the log about its end.
+/// Runs one turn of a job and reports the outcome to the log.
 async fn turn(cx: &Context, leased: Leased) {
     let message = &leased.message;
     let own = cx.in_account(&message.target.account);
@@ -178,7 +178,7 @@ async fn turn(cx: &Context, leased: Leased) {
             reason: None,
         },
     };
-    // If the log does not hear of the end, the job has another turn after its lease.
+    // If the outcome does not reach the log, the job runs again when its lease expires.
     let _ = change(cx, &leased, step).await;
 }
 
@@ -190,8 +190,8 @@ fn ended() -> Step {
     }
 }
 
-/// Changes a leased job. Returns whether this gateway still had it, or `None` if the log does not
-/// answer.
+/// Changes a leased job. Returns whether this gateway still held the lease, or `None` if the log
+/// does not respond.
 async fn change(cx: &Context, leased: &Leased, step: Step) -> Option<bool> {
     let lease = leased.message.lease_id();
     let changes = [Change { lease, step }];
@@ -204,7 +204,7 @@ async fn hold(cx: &Context, leased: &Leased) {
     let Phase::Leased { until, .. } = leased.message.phase else {
         return;
     };
-    // The log's clock decides about the lease. It may differ from the clock of this gateway.
+    // The log's clock governs the lease. It may differ from the clock of this gateway.
     let since = cx.platform.unix_ms();
     let lease_ms = u64::try_from(LEASE.as_millis()).unwrap_or(u64::MAX);
     let mut held_until = since.saturating_add(lease_ms);

@@ -1,12 +1,12 @@
-//! Durable functions: an execution is a series of invocations of one function. Each goes on where
-//! the last one stopped. The function's SDK sends each step here before it goes on, and gets all
+//! Durable functions: an execution is a series of invocations of one function. Each resumes where
+//! the last one stopped. The function's SDK sends each step here before it continues, and gets all
 //! steps again with the next invocation.
 //!
 //! - `state`, `updates`, `execution`: the rules, without IO: the operations of an execution, what a
 //!   checkpoint may change, and when the function is invoked;
 //! - `store`: an execution is a document and a journal, and a checkpoint is one transaction;
-//! - `jobs`, `drive`, `chained`: messages of the log wake executions at their times;
-//! - `start`: the ways in, and the wait for a result;
+//! - `jobs`, `drive`, `chained`: log messages wake executions when they are due;
+//! - `start`: the entry points, and waiting for a result;
 //! - `handlers`, `shown`, `names`: the operations of the API;
 //! - `status_events`: events about changes of the status.
 
@@ -42,7 +42,7 @@ pub(crate) use store::Lately;
 
 const DAY_MS: u64 = 86_400_000;
 
-/// Takes the service out of the invoke path at the end of the gateway.
+/// A guard that removes the service from the invoke path when the gateway shuts down.
 struct Served(Arc<Invoker>);
 
 impl Drop for Served {
@@ -51,7 +51,7 @@ impl Drop for Served {
     }
 }
 
-/// Carries out executions until the gateway ends.
+/// Runs executions until the gateway exits.
 pub(crate) fn work(cx: Context) -> Working {
     Box::pin(async move {
         let invoker = Arc::clone(&lambda(&cx).functions.invoker);
@@ -84,7 +84,7 @@ pub(crate) async fn keep_up(cx: &Context) -> Result<(), ApiError> {
             continue;
         }
         let id = match head.ended {
-            // No other job may hand over the result.
+            // No other job may deliver the result.
             Some(_) => head.job.clone(),
             None => format!("{}/{}/{}", head.facts.id, head.pages, now / DAY_MS),
         };

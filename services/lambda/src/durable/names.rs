@@ -82,7 +82,7 @@ pub(crate) fn callback(id: &str) -> Option<(String, String)> {
     Some((arn.to_owned(), operation.to_owned()))
 }
 
-/// Returns AWS's refusal of an id that is none.
+/// Returns AWS's error for an invalid callback id.
 pub(super) fn invalid_callback() -> ApiError {
     ApiError::new(codes::INVALID_PARAMETER_VALUE, "Invalid callback id.")
 }

@@ -1,5 +1,6 @@
-//! Pauses of executions: the function is not invoked, while waits and callbacks go on. An
-//! invocation under way ends at its next checkpoint, because the answer has no token for another.
+//! Pauses of executions: the function is not invoked, while waits and callbacks continue. An
+//! invocation in progress stops at its next checkpoint, because the response has no token for
+//! another.
 
 use hearth_aws_protocol::ApiError;
 use hearth_kit::{Context, timestamp};
@@ -74,7 +75,7 @@ pub(crate) async fn resume(
     Ok(ResumeDurableExecutionResponse::default())
 }
 
-/// Returns the pause of an execution as AWS shows it.
+/// Returns the pause of an execution as AWS returns it.
 pub(super) fn details(head: &Head) -> Option<PauseDetails> {
     let pause = head.pause.as_ref().filter(|_| head.ended.is_none())?;
     Some(PauseDetails {

@@ -1,4 +1,4 @@
-//! Operations and journals as AWS shows them.
+//! Converts operations and journals to AWS's response format.
 
 use hearth_kit::timestamp;
 
@@ -88,7 +88,7 @@ pub(super) fn operation(arn: &str, one: &Operation) -> crate::Operation {
     shown
 }
 
-/// The maker of an execution's history.
+/// Builds an execution's history.
 #[derive(Debug)]
 pub(super) struct History<'a> {
     pub(super) arn: &'a str,
@@ -280,7 +280,7 @@ impl History<'_> {
         }
     }
 
-    /// A step that is tried again has failed, or it has succeeded with a state to go on from.
+    /// A step that is retried has either failed, or succeeded with a state to continue from.
     fn step(&self, event: &mut Event, status: Status, parts: EventParts<'_>) -> &'static str {
         let Entry {
             payload,

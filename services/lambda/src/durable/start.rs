@@ -1,5 +1,6 @@
-//! The start of executions, and the wait for their end. All ways to a durable function come here:
-//! requests by `Invoke`, and the others by the invoke path (`hearth_routing::durable`).
+//! Starting executions and waiting for their results. All invocations of a durable function pass
+//! through here: requests by `Invoke`, and the others by the invoke path
+//! (`hearth_routing::durable`).
 
 use std::time::Duration;
 
@@ -23,14 +24,14 @@ use crate::part::Lambda;
 
 /// The longest wait for an execution: "Synchronous invocations are limited to 15 minutes".
 const SYNC_MAX_S: u32 = 900;
-/// The first pause between two looks for the end, and the longest one.
+/// The initial and the maximum interval when polling for completion.
 const LOOK_FIRST: Duration = Duration::from_millis(10);
 const LOOK_MAX: Duration = Duration::from_millis(500);
 
-/// Runs an invocation for a client. An execution has its ARN beside the outcome.
+/// Runs an invocation for a client. For an execution, its ARN is returned with the outcome.
 ///
 /// # Errors
-/// Those of AWS.
+/// The operation's AWS errors.
 pub async fn invoke(
     lambda: &Lambda,
     mut call: InvokeCall,
@@ -63,7 +64,7 @@ pub(crate) async fn accept(
     started.map_err(of_start)
 }
 
-/// Refuses the name of an execution for a function that has none.
+/// Rejects an execution name for a function that is not durable.
 pub(crate) fn check_unnamed(name: Option<&str>) -> Result<(), ApiError> {
     match name {
         None => Ok(()),
@@ -83,7 +84,7 @@ fn of_start(error: Error) -> ApiError {
     }
 }
 
-/// The start of an execution.
+/// The parameters for starting an execution.
 #[derive(Clone, Debug)]
 pub(super) struct Begin<'a> {
     pub(super) name: Option<&'a str>,
@@ -144,7 +145,7 @@ async fn existing(cx: &Context, new: &Facts) -> Result<super::execution::Head, A
     ))
 }
 
-/// The executions as the invoke path sees them. The context is that of no particular account.
+/// The executions as the invoke path sees them. The context belongs to no particular account.
 #[derive(Debug)]
 pub(super) struct Executions(pub(super) Context);
 
@@ -187,7 +188,7 @@ impl DurableExecutions for Executions {
             let head = match head(&cx, &named.key).await {
                 Ok(Some(head)) => head.value,
                 Ok(None) => return Err(InvokeError::Deleted),
-                // The controllers do not answer now.
+                // The controllers are not responding.
                 Err(_) => continue,
             };
             if head.ended.is_some()

@@ -1,5 +1,5 @@
-//! The state of an execution: its operations, as the entries of its journal have left them. The
-//! journal is what is stored, and the state is made of it anew wherever it is needed.
+//! The state of an execution: its operations after replaying its journal. Only the journal is
+//! stored, and the state is rebuilt from it wherever it is needed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,7 +27,7 @@ pub(super) enum Status {
     Started,
     /// A step waits for its next attempt.
     Pending,
-    /// The next attempt of a step may begin.
+    /// The next attempt of a step may start.
     Ready,
     Succeeded,
     Failed,
@@ -37,18 +37,18 @@ pub(super) enum Status {
 }
 
 impl Status {
-    /// Whether the operation has ended.
+    /// Whether the operation is in a terminal state.
     pub(super) fn is_end(self) -> bool {
         !matches!(self, Self::Started | Self::Pending | Self::Ready)
     }
 }
 
-/// The event of an entry.
+/// The event that a journal entry records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Change {
-    /// The operation reached a status, or a step began another attempt.
+    /// The operation reached a status, or a step started another attempt.
     To(Status),
-    /// An invocation of the function ended. The entry's id is that of the invocation.
+    /// An invocation of the function completed. The entry's id is that of the invocation.
     Invoked,
     /// The execution was paused. `replays` says whether its time limit was too.
     Paused,
@@ -65,10 +65,10 @@ pub(super) struct About {
     pub(super) name: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) sub_type: Option<String>,
-    /// The duration of a wait, or the time limit of a callback or an execution. 0: no limit.
+    /// The duration of a wait, or the time limit of a callback or an execution. 0 means no limit.
     #[serde(default)]
     pub(super) seconds: u32,
-    /// The longest silence of a callback, in seconds. 0: no limit.
+    /// A callback's heartbeat timeout, in seconds. 0 means no limit.
     #[serde(default)]
     pub(super) silence_s: u32,
     /// The function that a chained invocation is for.
@@ -77,7 +77,7 @@ pub(super) struct About {
     /// The tenant of a chained invocation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) tenant: Option<String>,
-    /// The end of the id of the job that carries out a chained invocation.
+    /// The id suffix of the job that runs a chained invocation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) job: Option<String>,
 }
@@ -86,10 +86,10 @@ pub(super) struct About {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) struct Entry {
     pub(super) at: u64,
-    /// The operation.
+    /// The operation's id.
     pub(super) id: String,
     pub(super) change: Change,
-    /// The operation, in its first entry.
+    /// The operation's immutable members. Only its first entry has them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) about: Option<About>,
     /// The input or the result.
@@ -97,13 +97,13 @@ pub(super) struct Entry {
     pub(super) payload: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) error: Option<ErrorObject>,
-    /// The next attempt of a step, or the start of an ended invocation.
+    /// The time of a step's next attempt, or the start time of a completed invocation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) time: Option<u64>,
-    /// Whether the function needs the operations in an ended context.
+    /// Whether the function needs the operations in a completed context.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) replays: bool,
-    /// The target of a chained invocation, in the entry of its end.
+    /// The target of a chained invocation, in its final entry.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) target: Option<ChainedTarget>,
 }
@@ -131,7 +131,7 @@ impl Entry {
     }
 }
 
-/// An operation in its present state.
+/// An operation in its current state.
 #[derive(Clone, Debug)]
 pub(super) struct Operation {
     pub(super) id: String,
@@ -139,11 +139,11 @@ pub(super) struct Operation {
     pub(super) status: Status,
     pub(super) started: u64,
     pub(super) ended: Option<u64>,
-    /// The number of attempts of a step that have ended.
+    /// The number of a step's completed attempts.
     pub(super) attempts: i32,
     /// The time at which the operation changes by itself.
     pub(super) due: Option<u64>,
-    /// The time at which a silent callback is given up.
+    /// When a callback times out without a heartbeat.
     pub(super) silent: Option<u64>,
     pub(super) payload: Option<String>,
     pub(super) error: Option<ErrorObject>,
@@ -152,7 +152,7 @@ pub(super) struct Operation {
     touched: u32,
 }
 
-/// The operations of an execution, in the order of their starts.
+/// The operations of an execution, in start order.
 #[derive(Clone, Debug, Default)]
 pub(super) struct State {
     pub(super) operations: Vec<Operation>,
@@ -171,12 +171,12 @@ impl State {
         self.operations.get(*self.places.get(id)?)
     }
 
-    /// Returns the operation that stands for the execution.
+    /// Returns the operation that represents the execution.
     pub(super) fn execution(&self) -> Option<&Operation> {
         self.operations.first()
     }
 
-    /// Adds an entry of the journal.
+    /// Applies a journal entry.
     pub(super) fn apply(&mut self, entry: Entry) {
         self.entries += 1;
         self.bytes += entry.id.len() + entry.payload.as_ref().map_or(0, String::len);
@@ -218,13 +218,13 @@ impl State {
         }
     }
 
-    /// Returns the place of an operation.
+    /// Returns the index of an operation.
     pub(super) fn place(&self, id: &str) -> Option<usize> {
         self.places.get(id).copied()
     }
 
-    /// Notes a sign of life of the callback at a place. Returns whether the callback is open and
-    /// its silence has a limit.
+    /// Records a heartbeat of the callback at an index. Returns whether the callback is open and
+    /// has a heartbeat timeout.
     pub(super) fn hear(&mut self, place: usize, at: u64) -> bool {
         let operation = self.operations.get_mut(place);
         let Some(operation) = operation.filter(|one| one.silent.is_some()) else {
@@ -238,7 +238,7 @@ impl State {
         self.operations.get_mut(*self.places.get(id)?)
     }
 
-    /// Returns the entries for operations that have changed by themselves until now.
+    /// Returns the entries for the time-driven changes that are due by now.
     pub(super) fn due(&self, now: u64) -> Vec<Entry> {
         let mut entries: Vec<_> = self
             .operations
@@ -255,7 +255,7 @@ impl State {
         all.flat_map(|one| [one.due, one.silent]).flatten().min()
     }
 
-    /// Whether the execution waits for an operation that goes on without the function.
+    /// Whether the execution waits for an operation that makes progress without the function.
     pub(super) fn is_waiting(&self) -> bool {
         self.operations.iter().any(|one| match one.about.kind {
             Kind::Step => one.status == Status::Pending,
@@ -290,7 +290,7 @@ impl State {
     }
 }
 
-/// Returns a time some seconds later. `None`: there is no limit.
+/// Returns a time some seconds later. Returns `None` if there is no limit.
 fn after(at: u64, seconds: u32) -> Option<u64> {
     (seconds > 0).then(|| at.saturating_add(u64::from(seconds) * 1_000))
 }
@@ -317,7 +317,7 @@ fn started(entry: &Entry, about: About) -> Operation {
     }
 }
 
-/// Returns the entry for an operation that has changed by itself.
+/// Returns the entry for a time-driven change of an operation.
 fn of_clock(operation: &Operation, now: u64) -> Option<Entry> {
     let silent = operation.silent.filter(|at| *at <= now);
     let due = operation.due.filter(|at| *at <= now);
@@ -339,7 +339,7 @@ fn of_clock(operation: &Operation, now: u64) -> Option<Entry> {
     })
 }
 
-/// Makes an error of the service.
+/// Builds a service error.
 pub(super) fn error(kind: &str, text: &str) -> ErrorObject {
     ErrorObject {
         error_type: Some(kind.to_owned()).filter(|kind| !kind.is_empty()),

@@ -9,8 +9,8 @@ use time::format_description::well_known::Rfc3339;
 use super::execution::Head;
 use super::names::{arn, function_arn};
 
-/// Tells the event bus about the present status. An event that the bus does not take is lost, as at
-/// AWS: "best effort".
+/// Publishes the current status to the event bus. An event that the bus does not accept is lost, as
+/// on AWS: "best effort".
 pub(super) async fn send_status(cx: &Context, head: &Head) {
     let arn = arn(cx, &head.facts);
     let detail = detail(cx, head, &arn);

@@ -1,6 +1,6 @@
 //! The stored form of executions: a document for each, and the pages of its journal. A page of more
-//! than some kilobytes is an encrypted blob. A checkpoint is one transaction, and it is refused if
-//! another writer was faster.
+//! than some kilobytes is an encrypted blob. A checkpoint is one transaction, and it is rejected on
+//! a write conflict.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -21,15 +21,15 @@ use crate::codes;
 use crate::errors::{api_error, of_kit};
 use crate::part::lambda;
 
-/// The longest page that is a part of its document, in bytes.
+/// The maximum size of a page that is stored inline in its document, in bytes.
 const PAGE_MAX: usize = 48 << 10;
 /// The maximum size of the blobs that one request reads, in bytes.
 const READ_MAX: usize = 128 << 20;
-/// The number of executions that a gateway remembers.
+/// The number of executions that a gateway caches.
 const KNOWN_MAX: usize = 64;
-/// The size of the largest one, in bytes.
+/// The maximum size of a cached execution, in bytes.
 const KNOWN_BYTES_MAX: usize = 1 << 20;
-/// The number of transactions that are tried.
+/// The maximum transaction attempts.
 const ATTEMPTS: usize = 20;
 const UNREADABLE: &str = "A page of the execution's journal cannot be read.";
 /// The length of the key of an encrypted page, in bytes.
@@ -59,7 +59,7 @@ impl Stored for Page {
     }
 }
 
-/// An execution as it was read or written last.
+/// An execution as it was last read or written.
 #[derive(Clone, Debug)]
 struct Known {
     account: String,
@@ -67,8 +67,8 @@ struct Known {
     state: State,
 }
 
-/// The executions that this gateway changed lately. They save a read for each checkpoint. The
-/// revision shows whether one is still current.
+/// A cache of the executions that this gateway changed recently. It saves a read per checkpoint.
+/// The revision shows whether an entry is still current.
 #[derive(Debug, Default)]
 pub(crate) struct Lately(Mutex<Vec<Arc<Known>>>);
 
@@ -176,8 +176,8 @@ pub(super) fn not_found() -> ApiError {
     )
 }
 
-/// Changes an execution. `decide` runs again if another writer was faster, or if it refused a state
-/// that was no longer current. Returns the changed execution with the decision.
+/// Changes an execution. `decide` runs again if another writer was faster, or if it rejected a
+/// stale state. Returns the changed execution with the decision.
 pub(super) async fn change<T>(
     cx: &Context,
     key: &str,
@@ -205,7 +205,7 @@ pub(super) async fn change<T>(
             Err(error) => return Err(error),
         };
         let revision = match draft.new.is_empty() && draft.head == before.value {
-            // A remembered execution may be behind, and nothing shows it without a transaction.
+            // A cached execution may be stale, and only a transaction would reveal that.
             true if is_remembered => continue,
             true => Some(before.revision),
             false => write(cx, Some(&before), &mut draft, key).await?,
@@ -264,7 +264,7 @@ async fn write(
     Ok(transacted.map_err(api_error)?.ok())
 }
 
-/// Notes that the receiver of an ended execution has the result.
+/// Records that the receiver of a completed execution has the result.
 pub(super) async fn note_handed_over(cx: &Context, key: &str, id: &str) -> Result<(), ApiError> {
     let note = |head: &mut Found<Head>| match head.value.facts.id == id {
         true => {

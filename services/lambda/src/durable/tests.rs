@@ -50,7 +50,7 @@ impl Bench {
         self.draft.claim(job, run, self.now)
     }
 
-    /// Invokes the function, which sends updates and answers.
+    /// Invokes the function, which sends updates and then responds.
     fn invoke(&mut self, updates: Value, output: Output) -> Vec<String> {
         let Next::Invoke { run, changed } = self.claim("job") else {
             panic!("nothing to do");

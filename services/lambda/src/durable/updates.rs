@@ -1,5 +1,5 @@
-//! The updates of a checkpoint: what the function may say of its operations, and the entries that
-//! the updates become. The texts are those of AWS.
+//! The updates of a checkpoint: what the function may report about its operations, and the entries
+//! that the updates become. The error messages are AWS's.
 
 use std::collections::BTreeMap;
 
@@ -10,9 +10,9 @@ use super::chained;
 use super::state::{About, Change, Entry, Kind, Operation, State, Status};
 use crate::{ErrorObject, OperationUpdate};
 
-/// The longest error of an operation, in bytes.
+/// The maximum size of an operation's error, in bytes.
 const ERROR_MAX: usize = 32_768;
-/// The longest input or result of a chained invocation, in bytes.
+/// The maximum size of a chained invocation's input or result, in bytes.
 pub(super) const CHAINED_MAX: usize = 1_048_576;
 /// The maximum number of operations of an execution.
 const OPERATIONS_MAX: usize = 3_000;
@@ -22,7 +22,7 @@ const BYTES_MAX: usize = 100 << 20;
 /// Applies the updates of the checkpoint with a token to the state, and returns their entries.
 ///
 /// # Errors
-/// AWS's text for an update that is not valid. The state is of no use then.
+/// AWS's message for an invalid update. The state must then be discarded.
 pub(super) fn apply(
     state: &mut State,
     updates: Vec<OperationUpdate>,
@@ -113,7 +113,7 @@ fn seconds(sent: Option<i32>) -> u32 {
     sent.and_then(|sent| u32::try_from(sent).ok()).unwrap_or(0)
 }
 
-/// Checks that an update names the operation as its first update did.
+/// Checks that an update describes the operation as its first update did.
 fn check_same(
     known: Option<&Operation>,
     kind: Kind,
@@ -206,7 +206,7 @@ fn status(
     }
 }
 
-/// Returns the unchanging members of a new operation.
+/// Returns the immutable members of a new operation.
 fn about(
     kind: Kind,
     update: &OperationUpdate,

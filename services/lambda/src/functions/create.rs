@@ -1,5 +1,5 @@
 //! CreateFunction. The handler checks the request. Then it stores the code on a majority of the
-//! controllers, or resolves the image's reference. At last the controllers make the function.
+//! controllers, or resolves the image's reference. Finally the controllers create the function.
 
 use crate::codes;
 use crate::control::control_function;
@@ -68,7 +68,7 @@ pub(crate) async fn handle(
         request
     };
     let made = control_function(cx, &with_documents(request, plan), &function).await?;
-    // AWS shows the published version, under the function's own ARN.
+    // AWS returns the published version, under the function's own ARN.
     let version = match made.last_version {
         0 => Version::Latest,
         number => Version::Number(number),
@@ -78,7 +78,8 @@ pub(crate) async fn handle(
 }
 
 /// Looks up what the configuration names: a VPC, layers, a capacity provider, and the code signing
-/// configuration that the code has to keep. The plan requires that the last two stay as they are.
+/// configuration that the code must satisfy. The transaction requires that the last two do not
+/// change.
 async fn name_documents(
     cx: &Context,
     config: &mut FunctionConfig,

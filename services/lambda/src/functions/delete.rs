@@ -12,7 +12,7 @@ use hearth_core::name::{FunctionRef, Qualifier};
 use hearth_kit::Context;
 use hearth_routing::FunctionKey;
 
-/// The status in the answer. "204: the function was deleted", as AWS answers although the model
+/// The response status. "204: the function was deleted", as AWS responds although the model
 /// says 200.
 const DELETED: i32 = 204;
 

@@ -59,8 +59,8 @@ pub(crate) async fn function(
     })
 }
 
-/// Returns the function's reserved concurrency. AWS does not show it if the request names a version
-/// or an alias, even `$LATEST`: "If Qualifier is specified, GetFunction will return nil for
+/// Returns the function's reserved concurrency. AWS does not return it if the request names a
+/// version or an alias, even `$LATEST`: "If Qualifier is specified, GetFunction will return nil for
 /// Concurrency" (Terraform's provider).
 fn concurrency(function: &Function, qualifier: Option<&Qualifier>) -> Option<Concurrency> {
     let reserved = function.reserved_concurrency;

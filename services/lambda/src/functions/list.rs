@@ -66,7 +66,7 @@ pub(crate) async fn handle(
     })
 }
 
-/// Returns the function in which the previous page ended, and the functions after it. The further
+/// Returns the function in which the previous page ended, and the functions after it. The remaining
 /// versions of the first one come first. There are enough functions for a page and one more
 /// version, which shows that another page follows.
 async fn functions_from(
@@ -132,7 +132,7 @@ async fn page_after(
 }
 
 /// Returns the name and version in a marker. A marker of the plain list has no version, and its
-/// page begins after `$LATEST`.
+/// page starts after `$LATEST`.
 fn from_marker(marker: &str) -> Result<(FunctionName, Version), ApiError> {
     let key: String = page::from_marker(marker)?;
     let (name, version) = key.split_once(':').unwrap_or((&key, "$LATEST"));

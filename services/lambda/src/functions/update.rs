@@ -57,7 +57,7 @@ pub(crate) async fn code(
     keys::redact(cx, documents::configuration(&updated, region, None)).await
 }
 
-/// Returns the function of an update. AWS refuses published versions with a text of its own.
+/// Returns the function to update. AWS rejects published versions with a specific message.
 fn to_update(function: FunctionRef) -> Result<FunctionRef, ApiError> {
     if let Some(Qualifier::Version(Version::Number(_))) = function.qualifier {
         return Err(ApiError::new(
@@ -129,8 +129,9 @@ async fn check_dead_letter(
     roles::check_dead_letter(cx, function, &config.role, config.dead_letter().as_deref())
 }
 
-/// Looks up what an update names: a VPC, layers, which the function's code signing configuration has to
-/// allow, and a capacity provider. The plan requires that the provider stays as it is.
+/// Looks up what an update names: a VPC, layers, which the function's code signing configuration
+/// has to allow, and a capacity provider. The transaction requires that the provider does not
+/// change.
 async fn name_documents(
     cx: &Context,
     function: &FunctionRef,

@@ -8,7 +8,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use hearth_core::limits::ZIP_ENTRIES_MAX;
 
-/// The accepted digests, the best first.
+/// The accepted digests, strongest first.
 const ALGORITHMS: [(&str, &Algorithm); 3] = [
     ("sha-512", &digest::SHA512),
     ("sha-384", &digest::SHA384),
@@ -47,8 +47,8 @@ impl Expected {
 }
 
 impl Section {
-    /// Returns the best digest of this kind. `digest` is that of a file, and `digest-manifest` is
-    /// that of a whole manifest.
+    /// Returns the strongest digest of this kind. `digest` is that of a file, and `digest-manifest`
+    /// is that of a whole manifest.
     pub(super) fn expected(&self, kind: &str) -> Option<Expected> {
         let mut found = ALGORITHMS.iter().filter_map(|(name, algorithm)| {
             let text = self.0.get(&format!("{name}-{kind}"))?;
@@ -112,7 +112,7 @@ impl Manifest {
 }
 
 /// The complete lines of a text. A line longer than 72 bytes continues in the next line after a
-/// space, and may be cut within a character. The item is `None` if the first line is such a
+/// space, and may be split within a character. The item is `None` if the first line is such a
 /// continuation.
 struct Lines<'a>(&'a [u8]);
 

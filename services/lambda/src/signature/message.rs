@@ -1,4 +1,4 @@
-//! The signer of a text. The signature beside the text is a message in CMS (RFC 5652).
+//! The signer of a text. The signature stored next to the text is a CMS message (RFC 5652).
 
 use aws_lc_rs::digest;
 use cms::cert::CertificateChoices;

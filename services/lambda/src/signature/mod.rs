@@ -1,5 +1,5 @@
-//! The signatures on code packages, in the form of signed JAR files. `jarsigner` gives this form to
-//! any archive (<https://docs.oracle.com/en/java/javase/21/docs/specs/jar/jar.html>).
+//! The signatures on code packages, in the form of signed JAR files. `jarsigner` can sign any
+//! archive in this form (<https://docs.oracle.com/en/java/javase/21/docs/specs/jar/jar.html>).
 //!
 //! ```text
 //! META-INF/TEAM.RSA     signs               META-INF/TEAM.SF
@@ -36,11 +36,11 @@ pub(crate) type Archive<'a> = ZipArchive<Cursor<&'a [u8]>>;
 
 const FOLDER: &str = "META-INF/";
 const MANIFEST: &str = "META-INF/MANIFEST.MF";
-/// The endings of signatures' names. Signatures with DSA (`.DSA`) are not read, because no library
-/// here verifies them any more.
+/// The file name suffixes of signatures. Signatures with DSA (`.DSA`) are not read, because no
+/// library here verifies them any more.
 const SIGNATURES: [&str; 2] = [".RSA", ".EC"];
-/// The endings of names that belong to signatures of any kind. `PART` is another beginning of such
-/// names.
+/// The suffixes of file names that belong to signatures of any kind. `PART` is a prefix that also
+/// marks such names.
 const PARTS: [&str; 4] = [".SF", ".DSA", ".RSA", ".EC"];
 const PART: &str = "SIG-";
 /// The maximum number of signatures on an archive. Each one needs a pass over the whole manifest.
@@ -74,7 +74,7 @@ pub(crate) fn examine(
         .iter()
         .map(|name| find_signer(archive, name, profiles, at));
     // If a signer is unknown, nothing else is read. Old signatures on a package's parts are no
-    // reason to refuse the package.
+    // reason to reject the package.
     let Some(signers) = signers.collect::<Option<Vec<_>>>() else {
         return Some(Signature::Unknown);
     };
@@ -125,7 +125,7 @@ fn find_signer(
 }
 
 /// Whether the archive has exactly the files that were signed. `None`: a file was changed since.
-/// `jarsigner` itself makes archives for which this is false: it keeps the manifest's entries of
+/// `jarsigner` itself creates archives for which this is false: it keeps the manifest's entries of
 /// removed files, and gives no digests to parts of other signatures.
 fn is_whole(archive: &mut Archive<'_>, signers: &[Signed]) -> Option<bool> {
     let manifest = read(archive, MANIFEST, MANIFEST_MAX_BYTES)?;
@@ -146,9 +146,9 @@ fn is_whole(archive: &mut Archive<'_>, signers: &[Signed]) -> Option<bool> {
     Some(is_whole && !missing.any(|file| file.expected("digest").is_some()))
 }
 
-/// Whether a file agrees with its entry in the manifest. The entry is removed. The result is false
-/// for a part of another signature without an entry, and `None` for any other file that does not
-/// agree. `signing` are the files that signing added.
+/// Whether a file matches its entry in the manifest. The entry is removed. The result is false for
+/// a part of another signature without an entry, and `None` for any other file that does not match.
+/// `signing` are the files that signing added.
 fn is_as_signed(
     archive: &mut Archive<'_>,
     index: usize,
@@ -187,7 +187,7 @@ fn read(archive: &mut Archive<'_>, name: &str, most: u64) -> Option<Vec<u8>> {
     (limited.limit() > 0).then_some(bytes)
 }
 
-/// Whether `jarsigner` takes a file for a part of a signature, by its name alone.
+/// Whether `jarsigner` treats a file as part of a signature, by its name alone.
 fn is_part(name: &str) -> bool {
     let name = name.to_ascii_uppercase();
     name.strip_prefix(FOLDER).is_some_and(|rest| {

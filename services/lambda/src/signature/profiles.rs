@@ -1,4 +1,4 @@
-//! The signing profiles. The certificates that an operator gives decide which signatures are
+//! The signing profiles. The certificates that an operator provides determine which signatures are
 //! accepted.
 
 use std::collections::BTreeMap;

@@ -169,7 +169,7 @@ fn remains_of_an_older_signature_make_the_signer_unknown() {
     }
 }
 
-/// A package may contain parts that other signers signed. Their signatures are no reason to refuse
+/// A package may contain parts that other signers signed. Their signatures are no reason to reject
 /// the package if the configuration only warns.
 #[test]
 fn signatures_of_unknown_signers_make_it_unknown_whatever_they_are_worth() {
@@ -182,7 +182,7 @@ fn signatures_of_unknown_signers_make_it_unknown_whatever_they_are_worth() {
     };
     let stale = changed(TEAM, edited, None);
     assert_eq!(judged(&stale, &ca, GOOD_S), Some(Signature::Unknown));
-    // An unreadable signature could be of any signer, and many signatures would take long.
+    // An unreadable signature could be from any signer, and many signatures would take long.
     let odd = changed(MEMBER, |_, bytes| Some(bytes), Some("META-INF/ODD.RSA"));
     assert_eq!(judged(&odd, &ca, GOOD_S), Some(Signature::Unknown));
     let mut many = MEMBER.to_vec();

@@ -1,4 +1,4 @@
-//! Tests of whole messages about broken constraints, as recorded from AWS.
+//! Tests of whole messages about violated constraints, as recorded from AWS.
 
 use hearth_aws_protocol::ErrorCode;
 use serde_json::{Value, json};
@@ -16,7 +16,7 @@ fn length_counts_characters() {
     assert!(description(257).is_err());
 }
 
-/// A raw payload is no member of the JSON, but its limits are checked too.
+/// A raw payload is not a member of the JSON, but its limits are checked too.
 #[test]
 fn raw_payload_s_presence_and_length_are_checked() {
     let members = json!({"FunctionName": "f"});

@@ -1,4 +1,4 @@
-//! Tests of the entry points against requests and answers of AWS.
+//! Tests of the entry points against AWS's requests and responses.
 
 mod constraints;
 mod recorded;
@@ -13,7 +13,7 @@ use http::Response;
 
 use super::*;
 
-/// Returns the typed input of a request, after the checks that the service makes.
+/// Returns the typed input of a request, after the checks that the service runs.
 fn decode<T: Input>(route: &Route, parts: &Parts, body: &Bytes) -> Result<T, ApiError> {
     let members = MODEL.members(route, parts, body)?;
     check(route.operation, &members)?;

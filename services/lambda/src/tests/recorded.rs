@@ -1,5 +1,5 @@
-//! Tests of routing and decoding against botocore itself: `crates/aws-protocol/vectors/record_requests.py`
-//! serialised an input of every operation.
+//! Tests of routing and decoding against botocore itself:
+//! `crates/aws-protocol/vectors/record_requests.py` serialised an input of every operation.
 
 use std::collections::BTreeMap;
 

@@ -181,8 +181,8 @@ fn absent_null_and_empty_members_are_kept_apart() {
     assert!(format!("{code:?}").contains("zip_file: Some(***)"));
 }
 
-/// Code is one text of any length. A document with many values takes far more memory than it has
-/// bytes.
+/// Code is a single string of any length. A document with many values takes far more memory than it
+/// has bytes.
 #[test]
 fn documents_of_very_many_values_are_refused() {
     let code = "A".repeat(1 << 20);
@@ -259,7 +259,7 @@ fn output_skips_absent_members_and_has_the_operation_s_status() {
     assert_eq!(response.status(), StatusCode::NO_CONTENT);
 }
 
-/// Sends a body to every operation, with a text in each label of the path. Only a panic is an
+/// Sends a body to every operation, with a string in each label of the path. Only a panic is an
 /// error.
 fn throw(text: &str, body: &Bytes) {
     for operation in MODEL.operations {

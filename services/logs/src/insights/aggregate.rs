@@ -23,7 +23,7 @@ pub(super) enum Kind {
     SortsLast,
 }
 
-/// The aggregates by name, with the least and the most arguments.
+/// The aggregates by name, with their minimum and maximum argument counts.
 const KINDS: &[(&str, Kind, (usize, usize))] = &[
     ("count", Kind::Count, (0, 1)),
     ("count_distinct", Kind::CountDistinct, (1, 1)),
@@ -40,7 +40,7 @@ const KINDS: &[(&str, Kind, (usize, usize))] = &[
     ("sortslast", Kind::SortsLast, (1, 1)),
 ];
 
-/// Returns an aggregate by its name, in any case, and the numbers of its arguments.
+/// Returns an aggregate by its name, ignoring case, and its argument counts.
 pub(super) fn find(name: &str) -> Option<(Kind, (usize, usize))> {
     let mut kinds = KINDS.iter();
     let found = kinds.find(|(own, ..)| own.eq_ignore_ascii_case(name));
@@ -74,7 +74,7 @@ pub(super) struct Tally {
     squares: f64,
     /// The chosen value, and the time of its event.
     best: Option<(f64, Value<'static>)>,
-    /// The length of the longest value that was chosen so far, bytes.
+    /// The length of the longest value that was chosen so far, in bytes.
     longest: usize,
     distinct: HashSet<String>,
     /// The values of a percentile.
@@ -82,7 +82,7 @@ pub(super) struct Tally {
 }
 
 impl Tally {
-    /// Adds a row. Returns the bytes of memory that it needs, by estimate.
+    /// Adds a row. Returns the estimated bytes of memory that it needs.
     pub(super) fn add(&mut self, aggregate: &Aggregate, row: &Row, now_ms: u64) -> usize {
         let Some(argument) = aggregate.arguments.first() else {
             self.count += 1.0;
@@ -116,7 +116,8 @@ impl Tally {
         0
     }
 
-    /// Keeps a value if it is better than the known one. Returns the bytes that it needs more.
+    /// Keeps a value if it is better than the current one. Returns the additional bytes that it
+    /// needs.
     fn choose(&mut self, kind: Kind, at: f64, value: Value<'_>) -> usize {
         let best = self.best.as_ref();
         let is_better = best.is_none_or(|(known_at, known)| match kind {
@@ -178,7 +179,7 @@ impl Tally {
     }
 }
 
-/// Whether a value is less or greater than another one. Numbers precede texts in both cases.
+/// Whether a value is less or greater than another one. Numbers precede strings in both cases.
 fn is_numeric_first(new: &Value<'_>, old: &Value<'_>, is_less: bool) -> bool {
     match (new.number().is_some(), old.number().is_some()) {
         (true, false) => true,

@@ -8,18 +8,18 @@ use serde_json::Value as Json;
 
 use super::value::Value;
 
-/// The most arguments of a function that takes any number.
+/// The maximum number of arguments of a variadic function.
 const MANY: usize = 50;
-/// The longest text that a function puts together, bytes. Otherwise a few calls would make a text
-/// that no machine can hold.
+/// The maximum length of a string that a function builds, in bytes. Otherwise a few calls could
+/// build a string that no machine can hold.
 const TEXT_MAX: usize = 256 << 10;
 
 type Run = for<'a> fn(&[Value<'a>]) -> Value<'a>;
 
-/// A function of values.
+/// A scalar function.
 pub(super) struct Function {
     pub(super) name: &'static str,
-    /// The least and the most arguments.
+    /// The minimum and maximum number of arguments.
     pub(super) arguments: (usize, usize),
     pub(super) run: Run,
 }
@@ -38,7 +38,7 @@ const fn row(name: &'static str, arguments: (usize, usize), run: Run) -> Functio
     }
 }
 
-/// The functions by name. Those about time are in `eval`, since they need units or the clock.
+/// The functions by name. Time functions are in `eval`, since they need units or the clock.
 static FUNCTIONS: &[Function] = &[
     row("abs", (1, 1), |given| numeric(given, f64::abs)),
     row("ceil", (1, 1), |given| numeric(given, f64::ceil)),
@@ -144,7 +144,7 @@ static FUNCTIONS: &[Function] = &[
     row("now", (0, 0), |_| Value::Missing),
 ];
 
-/// Returns a function by its name, in any case.
+/// Returns a function by its name, ignoring case.
 pub(super) fn find(name: &str) -> Option<&'static Function> {
     let mut all = FUNCTIONS.iter();
     all.find(|function| function.name.eq_ignore_ascii_case(name))
@@ -161,7 +161,7 @@ fn of_all<'a>(given: &[Value<'a>], choose: fn(f64, f64) -> f64) -> Value<'a> {
     numbers.reduce(choose).map_or(Value::Missing, Value::Number)
 }
 
-/// Returns a text of at most some length, or nothing if it may be too long.
+/// Builds a string of at most the given length, or returns nothing if it may be too long.
 fn limited<'a>(length: usize, make: impl FnOnce() -> String) -> Value<'a> {
     match length <= TEXT_MAX {
         true => Value::text(make()),
@@ -169,7 +169,7 @@ fn limited<'a>(length: usize, make: impl FnOnce() -> String) -> Value<'a> {
     }
 }
 
-/// Returns the changed text of the first argument.
+/// Maps the first argument as a string.
 fn textual<'a>(given: &[Value<'a>], change: impl Fn(&str) -> String) -> Value<'a> {
     match &given[0] {
         Value::Missing => Value::Missing,
@@ -177,8 +177,8 @@ fn textual<'a>(given: &[Value<'a>], change: impl Fn(&str) -> String) -> Value<'a
     }
 }
 
-/// Returns the text of the first argument without some characters at its ends: those of the second
-/// argument, or blanks.
+/// Trims characters from the ends of the first argument: those in the second argument, or
+/// whitespace.
 fn trimmed<'a>(
     given: &[Value<'a>],
     cut: for<'t> fn(&'t str, &dyn Fn(char) -> bool) -> &'t str,
@@ -192,7 +192,7 @@ fn trimmed<'a>(
     textual(given, |text| cut(text, &is_cut).to_owned())
 }
 
-/// Returns a number of characters.
+/// Converts a number to a character count.
 fn whole(number: f64) -> usize {
     #[expect(
         clippy::cast_possible_truncation,

@@ -6,7 +6,7 @@ use hearth_core::bounded::regex::{self, Regex};
 use super::aggregate::Aggregate;
 use super::read::{Expression, Malformed, Reader};
 
-/// The most rows of the results, and their number without `limit`.
+/// The maximum number of result rows, which is also the default without `limit`.
 pub(crate) const RESULTS_MAX: usize = 10_000;
 /// The fields that are shown if no command names any.
 const DEFAULT: [&str; 2] = ["@timestamp", "@message"];
@@ -22,12 +22,12 @@ pub(super) struct Stats {
     pub(super) by: Vec<Named>,
 }
 
-/// The fields that `parse` finds in another one.
+/// The fields that `parse` extracts from another field.
 #[derive(Clone, Debug)]
 pub(super) struct Parse {
     pub(super) field: Expression,
     pub(super) pattern: Regex,
-    /// The names of the groups of the expression, from the first one on.
+    /// The names of the expression's capture groups, starting with the first.
     pub(super) names: Vec<Option<String>>,
 }
 
@@ -37,7 +37,7 @@ pub(super) enum Command {
     Filter(Expression),
     Parse(Parse),
     Stats(Stats),
-    /// The keys of the order, each with whether it descends.
+    /// The sort keys, each with whether it is descending.
     Sort(Vec<(Expression, bool)>),
     Limit(usize),
     Dedup(Vec<Expression>),
@@ -49,13 +49,13 @@ pub(crate) struct Query {
     pub(super) commands: Vec<Command>,
     /// The fields of the results.
     pub(super) columns: Vec<String>,
-    /// Whether the query wants events from the earliest on. Others begin with the latest.
+    /// Whether the query reads events earliest first. Otherwise it starts with the latest.
     pub(crate) is_ascending: bool,
 }
 
 impl Query {
-    /// Reads a query. `is_ordered` says whether all events come in the order of their times, as those
-    /// of one log group do.
+    /// Parses a query. `is_ordered` says whether all events arrive in time order, as those of one
+    /// log group do.
     ///
     /// # Errors
     /// The query is not valid, or has a command that Hearth lacks.
@@ -91,8 +91,8 @@ impl Query {
     }
 }
 
-/// Removes a first order by time, since events are read in that order, or adds one if they are not.
-/// Returns whether events are read from the earliest on.
+/// Removes a leading sort by time if events are already read in that order, or adds one if they are
+/// not. Returns whether events are read earliest first.
 fn order(commands: &mut Vec<Command>, is_ordered: bool) -> bool {
     let is_first = |command: &Command| match command {
         Command::Fields(_) | Command::Filter(_) | Command::Parse(_) => false,
@@ -124,7 +124,7 @@ fn order(commands: &mut Vec<Command>, is_ordered: bool) -> bool {
     }
 }
 
-/// Adds fields to those of the results, unless `display` has decided.
+/// Adds fields to the result columns, unless `display` has fixed them.
 fn add<'n>(columns: &mut Vec<String>, is_shown: bool, names: impl Iterator<Item = &'n String>) {
     for name in names.filter(|_| !is_shown) {
         if !columns.contains(name) {
@@ -133,7 +133,7 @@ fn add<'n>(columns: &mut Vec<String>, is_shown: bool, names: impl Iterator<Item 
     }
 }
 
-/// Reads a command. `columns` are the fields of the results so far. Those of `display` stay.
+/// Parses a command. `columns` are the fields of the results so far. Those of `display` are kept.
 fn command(
     reader: &mut Reader<'_>,
     columns: &mut Vec<String>,
@@ -183,7 +183,7 @@ fn command(
     reader.fault(format!("unknown command '{word}'"))
 }
 
-/// Reads a list with commas.
+/// Parses a comma-separated list.
 fn list<T>(
     reader: &mut Reader<'_>,
     item: impl Fn(&mut Reader<'_>) -> Result<T, Malformed>,
@@ -195,7 +195,7 @@ fn list<T>(
     Ok(items)
 }
 
-/// Reads an expression with its name. Without `as`, the name is the text of the expression.
+/// Parses an expression with its name. Without `as`, the name is the text of the expression.
 fn named(reader: &mut Reader<'_>) -> Result<Named, Malformed> {
     let place = reader.place();
     let expression = reader.expression()?;
@@ -214,7 +214,7 @@ fn computed(named: Vec<Named>) -> Vec<Named> {
     named.into_iter().filter(|one| !is_own(one)).collect()
 }
 
-/// Reads a key of an order.
+/// Parses a sort key.
 fn key(reader: &mut Reader<'_>) -> Result<(Expression, bool), Malformed> {
     let key = reader.expression()?;
     let is_descending = reader.word("desc");
@@ -243,7 +243,7 @@ fn stats(reader: &mut Reader<'_>) -> Result<Stats, Malformed> {
     })
 }
 
-/// Reads the rest of `parse`. Returns the names of the new fields, too.
+/// Parses the rest of `parse`. Returns the names of the new fields, too.
 fn parse(reader: &mut Reader<'_>) -> Result<(Parse, Vec<String>), Malformed> {
     let is_pattern = reader.rest().starts_with(['"', '\'', '/']);
     let field = match is_pattern {
@@ -284,8 +284,8 @@ fn parse(reader: &mut Reader<'_>) -> Result<(Parse, Vec<String>), Malformed> {
     Ok((parse, new))
 }
 
-/// Returns the regular expression of a text with asterisks. Each one stands for the shortest text,
-/// and the last one may reach to the end of the value.
+/// Converts a glob to a regular expression. Each asterisk matches the shortest text, and the last
+/// one may extend to the end of the value.
 fn of_glob(glob: &str) -> String {
     let parts: Vec<String> = glob.split('*').map(regex::escape).collect();
     let end = if glob.ends_with('*') { r"\n?$" } else { "" };

@@ -7,13 +7,13 @@ use super::read::{Expression, Operator};
 use super::value::{Value, date};
 
 const DAY_MS: u32 = 86_400_000;
-/// The first Monday after the begin of 1970. Weeks begin with Monday.
+/// The first Monday of 1970. Weeks start on Monday.
 const MONDAY_MS: f64 = 4.0 * 86_400_000.0;
 
 /// A span of time.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Span {
-    /// Milliseconds, and a time at which some span begins.
+    /// Milliseconds, and a time at which some span starts.
     Fixed(f64, f64),
     Months(u32),
 }
@@ -40,7 +40,7 @@ impl Span {
         span.filter(|_| count > 0)
     }
 
-    /// Returns the begin of the span with a time, or that of a later span.
+    /// Returns the start of the span that contains a time, or of a later span.
     fn begin(self, ms: f64, later: u32) -> Option<f64> {
         match self {
             Self::Fixed(length, origin) => {
@@ -101,14 +101,14 @@ impl Expression {
     }
 }
 
-/// Returns the begin of a span, as a time.
+/// Returns the start of a span, as a time.
 fn begin(at: &Value<'_>, span: &Expression, later: u32) -> Value<'static> {
     let begin = || {
         let Expression::Span(count, unit) = span else {
             return None;
         };
         let (span, ms) = (Span::new(*count, unit)?, at.number()?);
-        // A time that begins a span is its own ceiling.
+        // A time at the start of a span is its own ceiling.
         let floor = span.begin(ms, 0)?;
         match later > 0 && floor < ms {
             true => span.begin(ms, later),
@@ -128,7 +128,7 @@ impl Operator {
         };
         let order = |is: fn(std::cmp::Ordering) -> bool| {
             let is_known = !left.is_missing() && !right.is_missing();
-            // A number is neither less nor greater than a text.
+            // A number is neither less nor greater than a string.
             let is_alike = left.number().is_some() == right.number().is_some();
             Value::of_flag(is_known && is_alike && is(left.order(right)))
         };

@@ -32,11 +32,12 @@ pub(super) struct Row {
     json: OnceCell<Option<Json>>,
 }
 
-/// The most bytes of a row with the fields that commands add. The limit is Hearth's own.
+/// The maximum size of a row in bytes, including the fields that commands add. The limit is
+/// Hearth's own.
 const ROW_MAX_BYTES: usize = 4 << 20;
 
 impl Row {
-    /// Sets a field. A text that would make the row too large is missing instead.
+    /// Sets a field. A string that would make the row too large is stored as missing instead.
     pub(super) fn set(&mut self, name: &str, value: Value<'static>) {
         let value = match value {
             Value::Text(text) if self.bytes() + text.len() > ROW_MAX_BYTES => Value::Missing,
@@ -53,12 +54,12 @@ impl Row {
     }
 
     /// Drops the JSON document, which needs many times the memory of its text. The next use of a
-    /// field reads it again.
+    /// field parses it again.
     pub(super) fn shrink(&mut self) {
         self.json = OnceCell::new();
     }
 
-    /// Returns the bytes of memory of the row without the JSON document, by estimate.
+    /// Returns the row's estimated memory use in bytes, excluding the JSON document.
     pub(super) fn bytes(&self) -> usize {
         let event = self.event.as_ref();
         let event = event.map_or(0, |event| 500 + event.message.len());
@@ -96,7 +97,7 @@ impl Row {
         inner.unwrap_or(Value::Missing)
     }
 
-    /// Returns the first JSON object in the message, as log lines of functions may have one behind
+    /// Returns the first JSON object in the message, as log lines of functions may have one after
     /// other text.
     fn json(&self) -> Option<&Json> {
         let json = self.json.get_or_init(|| {
@@ -129,7 +130,7 @@ pub(crate) fn fields(event: Event) -> Vec<(String, String)> {
     fields.collect()
 }
 
-/// The fields that the service itself gives to events.
+/// The fields that the service itself adds to events.
 const OWN: [&str; 14] = [
     "@timestamp",
     "@ingestionTime",
@@ -147,7 +148,7 @@ const OWN: [&str; 14] = [
     "@xraySegmentId",
 ];
 
-/// The most fields of one event that are listed.
+/// The maximum number of fields listed for one event.
 const FIELDS_MAX: usize = 200;
 
 /// Adds the names of all members that are neither lists nor objects.
@@ -191,7 +192,7 @@ fn member<'a>(json: &'a Json, path: &str) -> Option<Value<'a>> {
     }
 }
 
-/// Returns a field that the service itself gives to events.
+/// Returns a field that the service itself adds to events.
 fn of_event<'a>(event: &'a Event, name: &str) -> Option<Value<'a>> {
     let text = |text: &'a str| Some(Value::Text(text.into()));
     let message = event.message.as_str();
@@ -217,15 +218,15 @@ fn of_event<'a>(event: &'a Event, name: &str) -> Option<Value<'a>> {
     }
 }
 
-/// Returns the kind of a line that the platform of functions has written.
+/// Returns the kind of a line that the Lambda platform has written.
 fn kind(message: &str) -> Option<&str> {
     let (kind, rest) = message.split_once(' ')?;
     let is_kind = matches!(kind, "START" | "END" | "REPORT");
     (is_kind && rest.starts_with("RequestId: ")).then_some(kind)
 }
 
-/// Returns the id of the request that a line of a function is about. The platform names it, and so do
-/// the loggers of most runtimes, between tabs.
+/// Returns the request id of a function's log line. The platform includes it, and so do the loggers
+/// of most runtimes, between tabs.
 fn request_id(message: &str) -> Option<&str> {
     if let Some((_, rest)) = message.split_once("RequestId: ") {
         return rest.split_whitespace().next();
@@ -242,7 +243,7 @@ fn request_id(message: &str) -> Option<&str> {
     message.split('\t').take(4).find(is_uuid)
 }
 
-/// Returns the text behind a name in a `REPORT` line.
+/// Returns the text after a name in a `REPORT` line.
 fn entry<'a>(message: &'a str, name: &str) -> Option<&'a str> {
     let mut entries = message.split('\t');
     entries.find_map(|entry| entry.trim().strip_prefix(name)?.strip_prefix(": "))

@@ -1,10 +1,10 @@
 //! Queries of CloudWatch Logs Insights: a pure function of a query and log events. Source:
 //! <https://docs.aws.amazon.com/AmazonCloudWatch/latest/logs/CWL_QuerySyntax.html>
 //!
-//! - `read` reads expressions, and `commands` the commands around them.
-//! - `event` finds the fields of events, and `value` compares and shows their values.
-//! - `eval` has the value of an expression, with the functions of `call`.
-//! - `run` has events pass the commands. `aggregate` has the functions of `stats`.
+//! - `read` parses expressions, and `commands` the commands around them.
+//! - `event` finds the fields of events, and `value` compares and formats their values.
+//! - `eval` evaluates an expression, with the functions of `call`.
+//! - `run` passes events through the commands. `aggregate` has the functions of `stats`.
 
 mod aggregate;
 mod call;

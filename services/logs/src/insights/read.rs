@@ -1,5 +1,5 @@
-//! The reader of expressions, from left to right. Regular expressions and divisions begin alike, so
-//! the commands decide which of them may come next.
+//! A left-to-right expression parser. Regular expressions and divisions start with the same
+//! character, so the command decides which of them may come next.
 
 use hearth_core::bounded::regex::{self, Regex};
 
@@ -7,16 +7,17 @@ use super::aggregate::{self, Aggregate};
 use super::call::{self, Function};
 use super::value::Value;
 
-/// The most parts of all expressions in a query, and the deepest nesting. The limits are Hearth's own.
+/// The maximum number of nodes in all expressions of a query, and the maximum nesting depth. The
+/// limits are Hearth's own.
 const PARTS_MAX: usize = 300;
 const DEPTH_MAX: usize = 32;
-/// The most regular expressions of a query.
+/// The maximum number of regular expressions per query.
 const REGEXES_MAX: usize = 20;
 
 /// The reason why a query is not valid.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Malformed {
-    /// The place of the fault, in bytes.
+    /// The byte offset of the error.
     pub(crate) at: usize,
     pub(crate) text: String,
 }
@@ -37,7 +38,7 @@ pub(super) enum Operator {
     Power,
 }
 
-/// The operators by their binding, the loosest first. Longer ones precede those that they begin with.
+/// The operators by precedence, lowest first. Longer ones come before their prefixes.
 const COMPARISONS: &[(&str, Operator)] = &[
     ("!=", Operator::NotEqual),
     ("<=", Operator::LessOrEqual),
@@ -79,9 +80,9 @@ pub(super) struct Reader<'a> {
     parts: usize,
     regexes: usize,
     depth: usize,
-    /// The columns that the last `stats` has made. A later command may repeat their texts.
+    /// The columns that the last `stats` has produced. A later command may repeat their texts.
     pub(super) columns: Vec<String>,
-    /// The aggregates of the `stats` that is being read. `None`: it is another command.
+    /// The aggregates of the `stats` that is being parsed. `None`: it is another command.
     pub(super) aggregates: Option<Vec<Aggregate>>,
 }
 
@@ -102,7 +103,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Returns the rest after blanks and comments.
+    /// Returns the rest after whitespace and comments.
     pub(super) fn rest(&self) -> &'a str {
         let mut rest = &self.text[self.at..];
         loop {
@@ -114,17 +115,17 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Returns the place of the next part.
+    /// Returns the offset of the next token.
     pub(super) fn place(&self) -> usize {
         self.text.len() - self.rest().len()
     }
 
-    /// Takes some bytes of the rest.
+    /// Consumes some bytes of the remaining input.
     fn take(&mut self, bytes: usize) {
         self.at = self.place() + bytes;
     }
 
-    /// Returns the text between a place and here, without blanks around it.
+    /// Returns the trimmed text between an offset and the current position.
     pub(super) fn since(&self, place: usize) -> &'a str {
         self.text[place..self.at].trim()
     }
@@ -136,7 +137,7 @@ impl<'a> Reader<'a> {
         })
     }
 
-    /// Skips this mark if it is next.
+    /// Skips this token if it is next.
     pub(super) fn eat(&mut self, mark: &str) -> bool {
         let is_next = self.rest().starts_with(mark);
         if is_next {
@@ -152,14 +153,14 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Returns the next word without taking it.
+    /// Returns the next word without consuming it.
     pub(super) fn peek(&self) -> &'a str {
         let rest = self.rest();
         let end = rest.find(|c| !is_of_name(c)).unwrap_or(rest.len());
         &rest[..end]
     }
 
-    /// Skips this word if it is next, in any case.
+    /// Skips this word if it is next, ignoring case.
     pub(super) fn word(&mut self, word: &str) -> bool {
         let next = self.peek();
         let is_next = next.eq_ignore_ascii_case(word);
@@ -186,8 +187,8 @@ impl<'a> Reader<'a> {
         Ok(name.to_owned())
     }
 
-    /// Reads a text in quotation marks or apostrophes, if one is next. A backslash escapes the mark
-    /// and itself.
+    /// Reads a string in double or single quotes, if one is next. A backslash escapes the quote and
+    /// itself.
     pub(super) fn quoted(&mut self) -> Result<Option<String>, Malformed> {
         let rest = self.rest();
         let Some(mark) = rest.chars().next().filter(|c| matches!(c, '"' | '\'')) else {
@@ -244,7 +245,7 @@ impl<'a> Reader<'a> {
         })
     }
 
-    /// Reads a whole number.
+    /// Reads an integer.
     pub(super) fn count(&mut self) -> Result<usize, Malformed> {
         let word = self.peek();
         match word.parse() {
@@ -318,7 +319,7 @@ impl<'a> Reader<'a> {
         })
     }
 
-    /// Reads the right side of `like`: a regular expression, or a text that is a part of the value.
+    /// Reads the right side of `like`: a regular expression, or a substring of the value.
     fn pattern(&mut self) -> Result<Regex, Malformed> {
         if let Some(found) = self.regex()? {
             return Ok(found);
@@ -424,7 +425,7 @@ impl<'a> Reader<'a> {
     fn call(&mut self, place: usize, name: &str) -> Result<Expression, Malformed> {
         let arguments = self.arguments()?;
         let text = self.since(place);
-        // A later `stats` may count anew, but the arguments of its functions are columns.
+        // A later `stats` may aggregate again, but the arguments of its functions are columns.
         let is_column = self.aggregates.is_none() || self.depth > 0;
         if is_column && self.columns.iter().any(|column| column == text) {
             return Ok(Expression::Field(text.to_owned()));
@@ -442,7 +443,7 @@ impl<'a> Reader<'a> {
         Ok(Expression::Field(field))
     }
 
-    /// Reads arguments in parentheses. An asterisk stands for none.
+    /// Reads arguments in parentheses. An asterisk means no arguments.
     pub(super) fn arguments(&mut self) -> Result<Vec<Expression>, Malformed> {
         self.need("(")?;
         let mut arguments = Vec::new();

@@ -1,4 +1,5 @@
-//! The run of a query: events go through the commands one by one, and the rest follows at the end.
+//! Query execution: events pass through the commands one by one, and the remaining work is done at
+//! the end.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
@@ -8,13 +9,13 @@ use super::event::{Event, Row};
 use super::read::Expression;
 use super::value::Value;
 
-/// The most memory of a run, bytes. The limit is Hearth's own.
+/// The maximum memory of a run, in bytes. The limit is Hearth's own.
 const MEMORY_MAX: usize = 64 << 20;
 
 /// The fields and values of a result.
 pub(crate) type Shown = Vec<(String, String)>;
 
-/// The group of some events: the values of its keys, and its tallies.
+/// A group of events: the values of its keys, and its accumulators.
 #[derive(Debug, Default)]
 struct Group {
     keys: Vec<Value<'static>>,
@@ -27,7 +28,7 @@ enum State {
     None,
     Groups(HashMap<String, Group>),
     Rows(Vec<Row>),
-    /// The rows that may still pass.
+    /// The number of rows that may still pass.
     Left(usize),
     Seen(HashSet<String>),
 }
@@ -45,7 +46,7 @@ pub(crate) struct Run {
 }
 
 impl Run {
-    /// Begins a run with at most `most` results.
+    /// Starts a run with at most `most` results.
     pub(crate) fn new(query: Query, most: usize, now_ms: u64) -> Self {
         let state = |command: &Command| match command {
             Command::Fields(_) | Command::Filter(_) | Command::Parse(_) => State::None,
@@ -65,7 +66,7 @@ impl Run {
         }
     }
 
-    /// Takes an event. The events come in the order that the query wants.
+    /// Processes an event. Events arrive in the order that the query requires.
     pub(crate) fn push(&mut self, event: Event) {
         let is_match = self.pass(Row::of_event(event), 0);
         self.matched += usize::from(is_match);
@@ -96,12 +97,12 @@ impl Run {
         self.matched
     }
 
-    /// Returns the results so far. Groups and orders are only known at the end.
+    /// Returns the results so far. Groups and sort orders are only known at the end.
     pub(crate) fn results(&self) -> &[Shown] {
         &self.results
     }
 
-    /// Ends the run and returns the results.
+    /// Completes the run and returns the results.
     pub(crate) fn finish(mut self) -> Vec<Shown> {
         for index in 0..self.states.len() {
             let state = std::mem::replace(&mut self.states[index], State::None);
@@ -139,7 +140,8 @@ impl Run {
         self.results
     }
 
-    /// Has a row pass the commands from an index on. Returns whether no filter has left it out.
+    /// Passes a row through the commands, starting at an index. Returns whether it passed all
+    /// filters.
     fn pass(&mut self, mut row: Row, from: usize) -> bool {
         let now_ms = self.now_ms;
         let commands = self.query.commands.iter().zip(&mut self.states);
@@ -192,7 +194,7 @@ impl Run {
                         }
                     }
                 }
-                // The states are made from the commands.
+                // The states are built from the commands.
                 _ => {}
             }
         }
@@ -248,7 +250,7 @@ impl Parse {
     }
 }
 
-/// Returns several values as one text.
+/// Joins several values into one string.
 fn joined(values: &[Value<'_>]) -> String {
     let texts = values.iter().map(|value| match value {
         Value::Missing => "\0".to_owned(),
@@ -257,7 +259,7 @@ fn joined(values: &[Value<'_>]) -> String {
     texts.collect()
 }
 
-/// Adds a row to its group. Returns the bytes of memory that it needs, by estimate.
+/// Adds a row to its group. Returns the estimated bytes of memory that it needs.
 fn count(stats: &Stats, groups: &mut HashMap<String, Group>, row: &Row, now_ms: u64) -> usize {
     let keys = stats.by.iter().map(|(_, key)| key.value(row, now_ms));
     let keys: Vec<Value<'_>> = keys.collect();
@@ -308,7 +310,7 @@ fn sort(rows: &mut Vec<Row>, keys: &[(Expression, bool)], now_ms: u64) {
     keyed.sort_by(|(one, _), (other, _)| {
         let pairs = one.iter().zip(other).zip(keys);
         let mut orders = pairs.map(|((one, other), (_, is_descending))| {
-            // Missing values are the last ones in both orders.
+            // Missing values sort last in both directions.
             match *is_descending && !one.is_missing() && !other.is_missing() {
                 true => other.order(one),
                 false => one.order(other),

@@ -4,7 +4,7 @@ use super::*;
 
 const NOW_MS: u64 = 1_700_000_000_000;
 
-/// Returns the log of a function, a second between two events.
+/// Returns a function's log, with one second between events.
 fn events() -> Vec<Event> {
     let messages = [
         "START RequestId: r1 Version: $LATEST\n",
@@ -26,7 +26,7 @@ fn events() -> Vec<Event> {
     events.collect()
 }
 
-/// Returns the values of the results, a text for each row.
+/// Returns the values of the results, one string per row.
 #[track_caller]
 fn run(query: &str) -> Vec<String> {
     let parsed = Query::parse(query, true).unwrap_or_else(|fault| panic!("{query}: {fault:?}"));

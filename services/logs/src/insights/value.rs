@@ -19,7 +19,7 @@ pub(super) enum Value<'a> {
 }
 
 impl<'a> Value<'a> {
-    /// Returns the value of a JSON document's member. Lists and objects are texts.
+    /// Returns the value of a JSON document's member. Lists and objects are strings.
     pub(super) fn of_json(json: &'a Json) -> Self {
         match json {
             Json::Null => Self::Missing,
@@ -67,7 +67,7 @@ impl<'a> Value<'a> {
         }
     }
 
-    /// Returns the value as results show it. A missing value is an empty text.
+    /// Formats the value for results. A missing value is an empty string.
     pub(super) fn shown(&self) -> Cow<'_, str> {
         match self {
             Self::Missing => Cow::Borrowed(""),
@@ -96,7 +96,7 @@ impl<'a> Value<'a> {
     }
 
     /// Compares values as `sort` does: "All non-number values come before all number values."
-    /// Missing values are the last ones.
+    /// Missing values sort last.
     pub(super) fn order(&self, other: &Value<'_>) -> Ordering {
         match (self.is_missing(), other.is_missing()) {
             (false, false) => {}
@@ -111,7 +111,7 @@ impl<'a> Value<'a> {
     }
 }
 
-/// Compares texts: "It orders non-numeric portions by their Unicode values, and it orders numeric
+/// Compares strings: "It orders non-numeric portions by their Unicode values, and it orders numeric
 /// portions by their length first and then by their numerical value."
 fn natural(one: &str, other: &str) -> Ordering {
     let (mut one, mut other) = (one, other);
@@ -136,7 +136,7 @@ fn natural(one: &str, other: &str) -> Ordering {
     }
 }
 
-/// Returns a number with at most four decimals.
+/// Formats a number with at most four decimals.
 fn shown_number(number: f64) -> String {
     let text = format!("{number:.4}");
     let text = text.trim_end_matches('0').trim_end_matches('.');

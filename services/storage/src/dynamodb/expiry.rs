@@ -9,9 +9,9 @@ use dynoxide::{Database, DynoxideError};
 use rusqlite::Connection;
 use serde_json::{Value, json};
 
-/// The age in seconds from which a time is ignored.
+/// The age in seconds beyond which an expiry time is ignored.
 const IGNORED_AFTER_S: u64 = 5 * 365 * 86_400;
-/// The items of one scan. Clients' requests wait for at most one page.
+/// The number of items per scan. Clients' requests wait for at most one page.
 const PAGE_ITEMS: usize = 100;
 
 /// The key of the item that is being deleted, and a trigger that gives its stream record the identity of
@@ -32,7 +32,7 @@ const MARK_RECORDS: &str = r#"
 /// Deletes the expired items of all tables. `now_s` is the time in seconds since 1970.
 ///
 /// # Errors
-/// The first failure. The other tables are swept all the same.
+/// The first failure. The other tables are swept anyway.
 pub(super) fn sweep(database: &Database, file: &Path, now_s: u64) -> Result<(), Box<dyn Error>> {
     let connection = Connection::open(file)?;
     let tables: Vec<[String; 3]> = connection

@@ -24,11 +24,12 @@ use super::tables::{complete, written};
 const SHARD: &str = "shardId-00000000000000000001-00000001";
 /// The difference between the sequence numbers of clients and those of the database.
 const OFFSET: i128 = 100_000_000_000_000_000_000;
-/// The time for which records are kept: "a maximum of 24 hours".
+/// The time for which records are retained: "a maximum of 24 hours".
 const KEPT: Duration = Duration::from_hours(24);
-/// The most records that are deleted at a time. Writers wait for that long.
+/// The maximum number of records that are deleted at a time. Writers wait for that long.
 const DELETED_MAX: usize = 1_000;
-/// The indexes that dynoxide's own queries need. Without them a write takes as long as the stream.
+/// The indexes that dynoxide's own queries need. Without them a write takes time proportional to
+/// the stream's length.
 const INDEXES: &str = "
     CREATE INDEX IF NOT EXISTS hearth_stream_of_table
         ON _stream_records (table_name, CAST(sequence_number AS INTEGER));
@@ -36,7 +37,7 @@ const INDEXES: &str = "
         ON _stream_records (table_name, shard_id, CAST(sequence_number AS INTEGER));
     CREATE INDEX IF NOT EXISTS hearth_stream_by_age ON _stream_records (created_at);";
 
-/// Makes the indexes of a database.
+/// Creates the indexes of a database.
 pub(super) fn index(file: &Path) -> rusqlite::Result<()> {
     Connection::open(file)?.execute_batch(INDEXES)
 }
@@ -100,11 +101,11 @@ fn read_label(label: &str) -> Option<(String, i64)> {
     let (date, (hour, minute, second)) = (at.date(), at.to_hms());
     let millis = nanos / 1_000_000;
     let text = format!("{date}T{hour:02}:{minute:02}:{second:02}.{millis:03}");
-    // The two are rounded apart.
+    // The two are rounded separately.
     Some((text, seconds * 1_000_000 + nanos / 1_000 - 2))
 }
 
-/// Returns a label or the ARN of a stream as clients see it. Other texts stay.
+/// Returns a label or the ARN of a stream as clients see it. Other strings are unchanged.
 pub(super) fn shown(text: &str) -> Option<String> {
     match text.rsplit_once("/stream/") {
         Some((table, label)) => Some(format!("{table}/stream/{}", read_label(label)?.0)),
@@ -176,7 +177,7 @@ pub(super) fn describe(database: &Database, input: DescribeStream) -> Result<Val
     }}))
 }
 
-/// Returns an iterator: dynoxide's, behind the label of the stream.
+/// Returns an iterator: dynoxide's, prefixed with the label of the stream.
 pub(super) fn iterator(database: &Database, mut input: GetShardIteratorRequest) -> Result<Value> {
     let stream = Stream::named(database, &input.stream_arn)?;
     if input.shard_id != SHARD {
@@ -201,7 +202,7 @@ pub(super) fn iterator(database: &Database, mut input: GetShardIteratorRequest) 
     Ok(json!({ "ShardIterator": format!("{}|{theirs}", stream.label) }))
 }
 
-/// Returns the records behind an iterator. A stream that was disabled, or replaced by a newer one,
+/// Returns the records after an iterator. A stream that was disabled, or replaced by a newer one,
 /// ends with its last record.
 pub(super) fn records(database: &Database, mut input: GetRecordsRequest) -> Result<Value> {
     let invalid = || DynoxideError::ValidationException("Invalid ShardIterator".to_owned());
@@ -233,7 +234,7 @@ pub(super) fn records(database: &Database, mut input: GetRecordsRequest) -> Resu
     Ok(output)
 }
 
-/// Changes a table. A stream that is on is not replaced by a new one.
+/// Changes a table. A stream that is enabled is not replaced by a new one.
 pub(super) fn update_table(database: &Database, input: UpdateTableRequest) -> Result<Value> {
     if let Some(wanted) = &input.stream_specification
         && let Some(table) = database.get_table_metadata(&input.table_name)?

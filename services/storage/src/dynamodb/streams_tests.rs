@@ -1,8 +1,8 @@
-//! Streams by requests of clients.
+//! Tests of streams through client requests.
 
 use super::*;
 
-/// The answer of an operation, or the error.
+/// The response of an operation, or the error.
 fn ask(database: &Database, operation: &str, input: Value) -> std::result::Result<Value, String> {
     let answer = super::super::call(database, operation, &input.to_string()).unwrap();
     answer.map_or_else(
@@ -87,7 +87,7 @@ fn each_stream_of_a_table_has_its_own_records_and_an_end() {
     assert_eq!(read(&database, &first), (ids(&["a"]), false));
     let described = ask(&database, "DescribeStream", json!({ "StreamArn": first })).unwrap();
     assert_eq!(described["StreamDescription"]["StreamStatus"], "DISABLED");
-    // A stream that begins within the same millisecond has the same label.
+    // A stream that starts within the same millisecond has the same label.
     let second = loop {
         let second = stream(&database, true).unwrap();
         if second != first {

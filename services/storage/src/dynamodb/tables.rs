@@ -1,5 +1,5 @@
-//! Members of tables that AWS's answers have and dynoxide's have not, and the settings of features
-//! that the tables here do not have.
+//! Table members that AWS's responses have and dynoxide's lack, and the settings of features that
+//! the tables here do not have.
 
 use dynoxide::actions::create_table::CreateTableRequest;
 use dynoxide::actions::describe_table::DescribeTableRequest;
@@ -7,11 +7,11 @@ use dynoxide::{Database, DynoxideError, Result};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-/// The throughput that a new table without a fixed one can take at once: "12,000 read units per
+/// The throughput that a new table without a fixed one can handle at once: "12,000 read units per
 /// second" and "4,000 write units per second".
 const WARM: (u64, u64) = (12_000, 4_000);
 
-/// Makes a table.
+/// Creates a table.
 pub(super) fn create(database: &Database, input: CreateTableRequest) -> Result<Value> {
     let mut answer = written(&database.create_table(input)?)?;
     let is_protected = &mut answer["TableDescription"]["DeletionProtectionEnabled"];
@@ -41,8 +41,8 @@ impl Asked {
     }
 }
 
-/// "Continuous backups are `ENABLED` on all tables at table creation", and without recovery to a
-/// point in time there is nothing to restore.
+/// "Continuous backups are `ENABLED` on all tables at table creation", and without point-in-time
+/// recovery there is nothing to restore.
 pub(super) fn backups(database: &Database, input: Asked) -> Result<Value> {
     let point_in_time = json!({ "PointInTimeRecoveryStatus": "DISABLED" });
     let setting = json!({ "ContinuousBackupsDescription": {

@@ -14,8 +14,8 @@ const UNCHANGED: &str = r#"
     WHEN NEW.event_name = 'MODIFY' AND NEW.table_name IN (SELECT table_name FROM "hearth unchanged")
     BEGIN SELECT RAISE(IGNORE); END;"#;
 
-/// The tables without a trigger. A table that was being made or deleted when the server was killed
-/// has a row in `_tables` alone.
+/// The tables without a trigger. A table that was being created or deleted when the server was
+/// killed has a row in `_tables` alone.
 const UNWATCHED: &str = "SELECT name FROM sqlite_master WHERE type = 'table'
     AND name IN (SELECT table_name FROM _tables)
     AND name NOT IN (SELECT tbl_name FROM sqlite_master WHERE type = 'trigger')";
@@ -39,7 +39,7 @@ fn trigger(table: &str) -> String {
     )
 }
 
-/// Makes the triggers for all tables that have none.
+/// Creates the triggers for all tables that have none.
 pub(super) fn watch(file: &Path) -> rusqlite::Result<()> {
     let mut connection = Connection::open(file)?;
     let tx = connection.transaction_with_behavior(TransactionBehavior::Immediate)?;

@@ -1,4 +1,4 @@
-//! The form of documents on the wire. Inside, all of them are JSON.
+//! The wire format of documents. Internally all of them are JSON.
 
 use bytes::Bytes;
 use hearth_aws_protocol::cbor;
@@ -7,11 +7,11 @@ use http::HeaderMap;
 
 use super::Backend;
 
-/// The form of the documents in a request and in its answer.
+/// The format of the documents in a request and its response.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Form {
     pub(super) content_type: &'static str,
-    /// The name of the members with bytes, if the form is CBOR.
+    /// The name of the members with bytes, if the format is CBOR.
     blob: Option<&'static str>,
 }
 
@@ -31,7 +31,7 @@ impl Form {
         read.await.ok()?
     }
 
-    /// Returns a document of JSON in this form. An empty answer stays empty.
+    /// Converts a JSON document to this format. An empty response stays empty.
     pub(super) async fn write(self, text: String) -> Bytes {
         let Some(blob) = self.blob.filter(|_| !text.is_empty()) else {
             return text.into();

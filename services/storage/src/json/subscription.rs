@@ -1,5 +1,5 @@
-//! The answer to `SubscribeToShard`: events with records, until five minutes are over or the shard
-//! has ended. Each event has the position of the next one. Source:
+//! The response to `SubscribeToShard`: events with records, until five minutes are over or the
+//! shard has ended. Each event has the position of the next one. Source:
 //! <https://docs.aws.amazon.com/kinesis/latest/APIReference/API_SubscribeToShard.html>
 
 use std::convert::Infallible;
@@ -23,10 +23,10 @@ pub(super) const OPERATION: &str = "SubscribeToShard";
 /// The longest time that a subscription lasts.
 const LASTS: Duration = Duration::from_mins(5);
 
-/// The body of an answer in parts.
+/// The body of a streamed response.
 pub(super) type Events = StreamBody<BoxStream<'static, Result<Frame<Bytes>, Infallible>>>;
 
-/// Returns the answer to a request whose first event is known.
+/// Returns the response to a request whose first event is known.
 pub(super) async fn begin<B: Backend>(
     inner: Arc<Inner<B>>,
     form: Form,
@@ -63,14 +63,14 @@ async fn message(form: Form, event_type: &str, document: String) -> Bytes {
     event_stream::event(event_type, form.content_type, &payload)
 }
 
-/// The position behind an event.
+/// The position after an event.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct Position {
     continuation_sequence_number: String,
 }
 
-/// Returns the request for the event behind this one. `None` if the shard has ended.
+/// Returns the request for the event after this one. `None` if the shard has ended.
 fn following(asked: &Asked, event: &str) -> Option<Asked> {
     let position: Position = serde_json::from_str(event).ok()?;
     let number = position.continuation_sequence_number;

@@ -8,18 +8,18 @@ use serde_json::{Map, Value, json};
 use super::shards::{Shard, id, of_key};
 use super::{Failure, Outcome, Request, Stream, consumers, invalid, missing};
 
-/// The start of sequence numbers. AWS's numbers have 56 digits, too.
+/// The prefix of sequence numbers. AWS's numbers have 56 digits, too.
 const FIRST_DIGITS: &str = "49";
 /// The largest record. Source:
 /// <https://docs.aws.amazon.com/kinesis/latest/APIReference/API_PutRecord.html>
 const DATA_MAX_BYTES: usize = 1 << 20;
 const KEY_MAX_CHARS: usize = 256;
-/// The most records of `PutRecords`, and the most of an answer of `GetRecords`.
+/// The maximum number of records in `PutRecords`, and in a `GetRecords` response.
 const PUT_MAX: usize = 500;
 const GET_MAX: usize = 10_000;
 /// "The maximum size of data that GetRecords can return is 10 MB."
 const GET_MAX_BYTES: usize = 10 << 20;
-/// The most data of an event of a subscription. Clients read messages of at most 16 MB, and each
+/// The maximum data in one subscription event. Clients read messages of at most 16 MB, and each
 /// subscription holds an event in memory.
 const EVENT_MAX_BYTES: usize = 2 << 20;
 /// "A shard iterator expires 5 minutes after it is returned to the requester."
@@ -104,7 +104,7 @@ pub(super) fn put_all(request: &Request<'_>) -> Outcome {
     Ok(encrypted(answer, &stream))
 }
 
-/// Returns an iterator for the records behind a number.
+/// Returns an iterator for the records after a number.
 pub(super) fn iterator(request: &Request<'_>) -> Outcome {
     let (stream_id, stream) = request.stream()?;
     let wanted = request.wanted("ShardId")?;
@@ -158,8 +158,8 @@ fn written((stream, shard, after): (i64, i64, i64), now: i64) -> String {
     STANDARD.encode(format!("{stream}/{shard}/{after}/{now}"))
 }
 
-/// Reads an iterator: the stream, the shard, the last record before it, and the time of its making.
-/// AWS also takes an iterator in quotes.
+/// Reads an iterator: the stream, the shard, the last record before it, and its creation time. AWS
+/// also accepts an iterator in quotes.
 fn read(iterator: &str) -> Option<[i64; 4]> {
     let iterator = iterator.trim_matches('"');
     let text = String::from_utf8(STANDARD.decode(iterator).ok()?).ok()?;
@@ -171,7 +171,7 @@ pub(super) fn get(request: &Request<'_>) -> Outcome {
     page(request, GET_MAX_BYTES)
 }
 
-/// Returns records with the iterator behind them. A closed shard ends with its last record.
+/// Returns records and the next iterator. A closed shard ends with its last record.
 fn page(request: &Request<'_>, most_bytes: usize) -> Outcome {
     let iterator = request.wanted("ShardIterator")?;
     let Some([stream_id, number, mut after, made]) = read(iterator) else {
@@ -227,7 +227,7 @@ fn page(request: &Request<'_>, most_bytes: usize) -> Outcome {
     Ok(answer)
 }
 
-/// Returns the next event of a subscription: records, and the position behind them.
+/// Returns the next event of a subscription: records, and the position after them.
 pub(super) fn subscribe(request: &Request<'_>) -> Outcome {
     let (_, stream) = request.stream()?;
     consumers::named(request, &stream)?;

@@ -11,7 +11,7 @@ use super::records::sequence;
 pub(super) struct Shard {
     pub(super) number: i64,
     pub(super) parents: Vec<i64>,
-    /// The range of hash keys, with both ends.
+    /// The range of hash keys, inclusive.
     pub(super) keys: (u128, u128),
     /// The number before that of the first record that the shard can have.
     pub(super) after: i64,
@@ -63,7 +63,7 @@ pub(super) struct Moment {
     pub(super) last: i64,
 }
 
-/// Returns the start of each range if all keys are shared out equally.
+/// Returns the start of each range if all keys are divided equally.
 fn starts(count: usize) -> impl Iterator<Item = u128> {
     let count = u128::try_from(count).unwrap_or(u128::MAX).max(1);
     // The number of keys is one more than the largest key.
@@ -120,7 +120,7 @@ fn replace(shards: &mut Vec<Shard>, parents: &[i64], ranges: &[(u128, u128)], mo
     shards.extend(opened);
 }
 
-/// Splits the shard that has a key, so that one of its children begins with the key.
+/// Splits the shard that has a key, so that one of its children starts at the key.
 pub(super) fn split(shards: &mut Vec<Shard>, key: u128, moment: Moment) {
     let Some(parent) = of_key(shards, key).filter(|shard| shard.keys.0 < key) else {
         return;
@@ -129,7 +129,7 @@ pub(super) fn split(shards: &mut Vec<Shard>, key: u128, moment: Moment) {
     replace(shards, &[number], &[(from, key - 1), (key, to)], moment);
 }
 
-/// Merges two shards. Returns whether they are open and beside each other.
+/// Merges two shards. Returns whether they are open and adjacent.
 pub(super) fn merge(shards: &mut Vec<Shard>, (one, other): (i64, i64), moment: Moment) -> bool {
     let open = |number| {
         let mut open = shards.iter().filter(|shard| shard.closed.is_none());

@@ -1,4 +1,4 @@
-//! Streams: their making, their descriptions and their settings.
+//! Creating, describing and configuring streams.
 
 use std::collections::BTreeSet;
 
@@ -11,14 +11,14 @@ use super::records::time;
 use super::shards::{self, Moment, Shard, of_key};
 use super::{Failure, HOUR_MS, Outcome, Request, Stream, invalid, missing};
 
-/// The most open shards of a stream. AWS's default quotas are higher in some regions.
+/// The maximum number of open shards of a stream. AWS's default quotas are higher in some regions.
 const SHARDS_MAX: usize = 1_000;
-/// The most closed shards of a stream. They are deleted when their last records are.
+/// The maximum number of closed shards of a stream. They are deleted when their last records are.
 const CLOSED_MAX: usize = 10_000;
 /// The shards of a new stream in the on-demand mode.
 const ON_DEMAND_SHARDS: usize = 4;
 const TAGS_MAX: usize = 50;
-/// The hours for which records are kept: the default and the maximum.
+/// The retention period in hours: the default and the maximum.
 const RETENTION: (i64, i64) = (24, 8_760);
 /// "ALL" stands for these metrics.
 const METRICS: [&str; 7] = [
@@ -140,7 +140,7 @@ pub(super) fn summary(request: &Request<'_>) -> Outcome {
     Ok(json!({ "StreamDescriptionSummary": shown }))
 }
 
-/// Returns a page of shards behind the one with an id, and whether more follow.
+/// Returns a page of shards after the one with an id, and whether more follow.
 fn page<'s>(
     shards: impl Iterator<Item = &'s Shard>,
     after: Option<&str>,
@@ -164,7 +164,7 @@ pub(super) fn describe(request: &Request<'_>) -> Outcome {
 
 pub(super) fn list_shards(request: &Request<'_>) -> Outcome {
     let token = request.text("NextToken");
-    // A token has the name of the stream and the last shard of the page before.
+    // A token has the name of the stream and the last shard of the previous page.
     let read = token.and_then(|token| String::from_utf8(STANDARD.decode(token).ok()?).ok());
     let begun = read.as_deref().and_then(|text| text.split_once('/'));
     let (stream, after) = match (token, begun) {
@@ -182,7 +182,7 @@ pub(super) fn list_shards(request: &Request<'_>) -> Outcome {
         "AFTER_SHARD_ID" => after.or_else(|| filter["ShardId"].as_str()),
         _ => after,
     };
-    // The other filters begin at the oldest record, and all shards that are left have such records.
+    // The other filters start at the oldest record, and all shards that are left have such records.
     let is_latest = kind == "AT_LATEST";
     let shards = stream.shards.iter();
     let shards = shards.filter(|shard| !is_latest || shard.closed.is_none());
@@ -334,8 +334,8 @@ pub(super) fn set_mode(request: &Request<'_>) -> Outcome {
     })
 }
 
-/// Changes the time for which records are kept. The number of hours must be on this side of the
-/// present one.
+/// Changes the retention period. The new number of hours must differ from the current one in the
+/// requested direction.
 fn retain(request: &Request<'_>, is_longer: bool) -> Outcome {
     change(request, |stream| {
         let hours = request.number("RetentionPeriodHours").unwrap_or_default();
@@ -445,7 +445,7 @@ pub(super) fn tags(request: &Request<'_>) -> Outcome {
     Ok(json!({ "Tags": tags, "HasMoreTags": false }))
 }
 
-/// Deletes records of streams that do not exist. It looks at each stream, not at each record.
+/// Deletes records of streams that do not exist. It scans streams, not records.
 const FORGET: &str = "DELETE FROM records WHERE id IN (
     WITH RECURSIVE found (stream) AS (
         SELECT min(stream) FROM records

@@ -21,7 +21,7 @@ impl Server {
         Self { streams, clock }
     }
 
-    /// Returns the answer, or the kind of the error.
+    /// Returns the response, or the kind of the error.
     fn ask(&self, operation: &str, input: Value) -> Result<Value, String> {
         let (status, text) = self.streams.answer(operation, input.to_string().as_bytes());
         let answer: Value = match text.as_str() {
@@ -48,7 +48,7 @@ impl Server {
         answer["ShardIterator"].as_str().unwrap().to_owned()
     }
 
-    /// Returns the data of the records behind an iterator, and the next iterator.
+    /// Returns the data of the records after an iterator, and the next iterator.
     fn read(&self, iterator: &str) -> (Vec<String>, Option<String>) {
         let answer = self.ask("GetRecords", json!({ "ShardIterator": iterator }));
         let answer = answer.unwrap();

@@ -45,7 +45,7 @@ pub(super) struct Footprint {
     retained: usize,
     /// The memory of the compact form.
     compact: usize,
-    /// The most temporary memory for parsing one attribute in the value.
+    /// The peak temporary memory for parsing one attribute in the value.
     temporary: usize,
     /// The uses of each placeholder in an update expression, or the compact size of each
     /// placeholder's value in an object.

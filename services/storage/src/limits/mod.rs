@@ -18,14 +18,16 @@ pub const STACK_BYTES: usize = 64 << 20;
 /// The largest XML document: 10,000 parts with their checksums, or 1,000 long keys.
 pub const XML_MAX_BYTES: usize = 8 << 20;
 const XML_TAGS_MAX: usize = 120_000;
-/// The most elements with one name: the parts of an upload. An empty one takes up to 700 bytes.
+/// The maximum number of elements with one name: the parts of an upload. An empty one takes up to
+/// 700 bytes.
 const XML_REPEATS_MAX: usize = 10_000;
 
-/// The most values in a JSON document.
+/// The maximum number of values in a JSON document.
 const VALUES_MAX: usize = 1 << 18;
 /// The same for Kinesis, whose largest request has 500 records.
 const KINESIS_VALUES_MAX: usize = 10_000;
-/// The deepest JSON document. An attribute has up to 32 levels, and each is two levels of JSON.
+/// The maximum depth of a JSON document. An attribute has up to 32 levels, and each is two levels
+/// of JSON.
 const DEPTH_MAX: usize = 100;
 
 // The limits of AWS:
@@ -33,9 +35,10 @@ const DEPTH_MAX: usize = 100;
 const EXPRESSION_MAX_BYTES: usize = 4_096;
 const STATEMENT_MAX_CHARS: usize = 8_192;
 const OPERATORS_MAX: usize = 300;
-/// The deepest brackets. SDKs add a pair for each `AND`, and 300 operators allow 150 comparisons.
+/// The maximum bracket depth. SDKs add a pair for each `AND`, and 300 operators allow 150
+/// comparisons.
 const NESTING_MAX: usize = 160;
-/// The most steps of a path. The server rejects more than 32 with AWS's text.
+/// The maximum number of steps in a path. The server rejects more than 32 with AWS's message.
 const PATH_STEPS_MAX: usize = 64;
 
 const EXPRESSIONS: [&str; 5] = [
@@ -203,7 +206,7 @@ fn check_structure(text: &str, is_partiql: bool) -> Result<(), String> {
 struct Walker<'a> {
     /// The number of values that the document may still have.
     values: &'a Cell<usize>,
-    /// The error about an expression, which serde could carry only as a text.
+    /// The error about an expression, which serde could carry only as a string.
     exceeded: &'a Cell<Option<LimitError>>,
     depth: usize,
     /// The name of the member, if a string there is an expression or a statement.

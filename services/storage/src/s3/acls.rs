@@ -1,7 +1,6 @@
-//! Access control lists. The owner of a bucket allows them by its ownership controls, as on AWS.
-//! They are kept and shown, and do not decide: only the owner's account reaches this server.
-//! Source:
-//! <https://docs.aws.amazon.com/AmazonS3/latest/userguide/acl-overview.html>
+//! Access control lists. As on AWS, a bucket's owner enables them through its ownership controls.
+//! They are stored and returned but not enforced: only the owner's account reaches this server.
+//! Source: <https://docs.aws.amazon.com/AmazonS3/latest/userguide/acl-overview.html>
 
 use std::sync::Arc;
 
@@ -17,10 +16,10 @@ use super::{buckets, settings, versions};
 const EVERYBODY: &str = "http://acs.amazonaws.com/groups/global/AllUsers";
 const SIGNED: &str = "http://acs.amazonaws.com/groups/global/AuthenticatedUsers";
 const LOGS: &str = "http://acs.amazonaws.com/groups/s3/LogDelivery";
-/// The name of a bucket's list among its settings.
+/// The name of a bucket's ACL among its settings.
 const OF_BUCKET: &str = "acl";
 
-/// The canned lists, with the grants beside the owner's.
+/// The canned ACLs, with the grants besides the owner's.
 const CANNED: [(&str, &[(&str, &str)]); 7] = [
     ("private", &[]),
     ("bucket-owner-read", &[]),
@@ -43,7 +42,7 @@ pub(super) struct Granted {
     permission: String,
 }
 
-/// Returns the error of an argument.
+/// Returns an invalid-argument error.
 fn wrong(text: &'static str, (name, value): (&str, &str)) -> S3Error {
     error::with(
         S3Error::with_message(S3ErrorCode::InvalidArgument, text),
@@ -61,7 +60,7 @@ impl Granted {
         self.to.contains("://")
     }
 
-    /// Checks the receiver of a grant. A header and a document name their parts differently.
+    /// Validates the grantee. A header and a document name their parts differently.
     fn check(&self, owner: &str, is_of_header: bool) -> S3Result<()> {
         let (text, in_header, in_document) = match self.is_group() {
             true if ![EVERYBODY, SIGNED, LOGS].contains(&self.to.as_str()) => {
@@ -101,7 +100,7 @@ pub(super) fn of_owner(store: &Store) -> Granted {
     Granted::new(&store.account, "FULL_CONTROL")
 }
 
-/// Returns the grants of a canned list, without the owner's. `None`: the owner alone has any.
+/// Returns the grants of a canned ACL, without the owner's. `None`: only the owner has a grant.
 pub(super) fn canned(acl: Option<&str>) -> S3Result<Option<Vec<Granted>>> {
     let Some(acl) = acl else {
         return Ok(None);
@@ -115,7 +114,7 @@ pub(super) fn canned(acl: Option<&str>) -> S3Result<Option<Vec<Granted>>> {
     Ok(Some(grants).filter(|grants| !grants.is_empty()))
 }
 
-/// Checks that a bucket allows a list.
+/// Checks that a bucket allows an ACL.
 pub(super) fn allow(
     tx: &Transaction<'_>,
     bucket: &str,
@@ -186,7 +185,7 @@ fn of_document(document: AccessControlPolicy, owner: &str) -> S3Result<Vec<Grant
     Ok(grants)
 }
 
-/// Returns the whole new list of a request.
+/// Returns the whole new ACL of a request.
 macro_rules! wanted {
     ($store:expr, $input:expr) => {{
         let input = &mut $input;

@@ -1,4 +1,4 @@
-//! The parts of answers that the crate s3s lacks: the ids of a request, the subject of an error,
+//! The parts of responses that the crate s3s lacks: the ids of a request, the subject of an error,
 //! and the order of members that some SDKs need. Source:
 //! <https://docs.aws.amazon.com/AmazonS3/latest/API/ErrorResponses.html>
 
@@ -105,7 +105,7 @@ impl Subject {
         found.map(|(_, value)| value).unwrap_or_default()
     }
 
-    /// Returns the elements that an error of this request has beside its text.
+    /// Returns the elements that an error of this request has besides its message.
     fn elements(&self, code: &str) -> Vec<(&'static str, String)> {
         match code {
             "NoSuchKey" | "NoSuchObjectLockConfiguration" => vec![("Key", self.key.clone())],
@@ -135,7 +135,7 @@ impl Subject {
         }
     }
 
-    /// Completes the answer to the request.
+    /// Completes the response to the request.
     pub(super) fn complete(self, response: Response<Body>, id: &str) -> Response<Body> {
         let is_error = response.status().is_client_error() || response.status().is_server_error();
         let id = id.replace('-', "").to_ascii_uppercase();
@@ -191,7 +191,7 @@ impl Subject {
     }
 }
 
-/// Moves all elements with a name, which are neighbours, to the start or the end of a document.
+/// Moves all elements with a name, which are adjacent, to the start or the end of a document.
 fn moved(text: &str, name: &str, is_to_start: bool) -> Option<String> {
     let (open, close) = (format!("<{name}>"), format!("</{name}>"));
     let (start, end) = (text.find(&open)?, text.rfind(&close)? + close.len());

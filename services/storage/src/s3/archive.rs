@@ -1,5 +1,5 @@
-//! Objects in storage classes for archives. Their content can be read after a restoration, which
-//! ends at once here. Source:
+//! Objects in archive storage classes. Their content can be read after a restore, which completes
+//! immediately here. Source:
 //! <https://docs.aws.amazon.com/AmazonS3/latest/userguide/restoring-objects.html>
 
 use std::sync::Arc;
@@ -22,7 +22,7 @@ fn is_archived(entry: &Entry) -> bool {
     class.is_some_and(|class| [StorageClass::GLACIER, StorageClass::DEEP_ARCHIVE].contains(&class))
 }
 
-/// Returns a time in seconds since 1970 as headers have it.
+/// Returns a time in seconds since 1970 as an HTTP date.
 pub(super) fn http_date(seconds: i64) -> Option<String> {
     let form = format_description!(
         "[weekday repr:short], [day] [month repr:short] [year] [hour]:[minute]:[second] GMT"
@@ -55,7 +55,7 @@ pub(super) fn check(entry: &Entry, now_ms: i64) -> S3Result<()> {
     Ok(())
 }
 
-/// Restores an object, or prolongs its restoration. The status tells whether it begins now.
+/// Restores an object, or extends its restore period. The status tells whether it starts now.
 pub(super) async fn restore(
     store: &Arc<Store>,
     input: RestoreObjectInput,

@@ -1,4 +1,4 @@
-//! Buckets: made, listed, looked at and deleted; and whether they keep versions.
+//! Creating, listing, inspecting and deleting buckets, and their versioning state.
 
 use std::sync::Arc;
 
@@ -14,22 +14,23 @@ use super::store::Store;
 use super::versions::timestamp;
 use super::{locks, settings};
 
-/// The most buckets of an account. Source:
+/// The maximum number of buckets per account. Source:
 /// <https://docs.aws.amazon.com/AmazonS3/latest/userguide/BucketRestrictions.html>
 const BUCKETS_MAX: i64 = 10_000;
 /// The name of a bucket's region among its settings.
 const REGION: &str = "region";
-/// The region whose name is left out of answers.
+/// The region whose name is omitted from responses.
 const CLASSIC_REGION: &str = "us-east-1";
 
-/// Returns whether a bucket keeps versions: `Enabled`, `Suspended`, or `None` if it never did.
+/// Returns a bucket's versioning state: `Enabled`, `Suspended`, or `None` if versioning was never
+/// enabled.
 pub(super) fn versioning(tx: &Transaction<'_>, bucket: &str) -> Result<Option<String>, StoreError> {
     let mut query = tx.prepare_cached("SELECT versioning FROM buckets WHERE name = ?")?;
     let found = query.query_row([bucket], |row| row.get(0)).optional()?;
     found.ok_or_else(|| s3_error!(NoSuchBucket, "The specified bucket does not exist").into())
 }
 
-/// Returns the region that a bucket was made for.
+/// Returns the region that a bucket was created in.
 pub(super) fn region(
     store: &Store,
     tx: &Transaction<'_>,
@@ -46,7 +47,7 @@ pub(super) fn check(tx: &Transaction<'_>, bucket: &str) -> Result<(), StoreError
     versioning(tx, bucket).map(drop)
 }
 
-/// Checks the region of a new bucket. The first region is never named.
+/// Validates the region of a new bucket. The original region, us-east-1, is never named.
 fn check_region(name: &str, own: &str) -> S3Result<()> {
     let is_number = |end: &str| end.len() == 1 && end.bytes().all(|byte| byte.is_ascii_digit());
     let is_region = name == "EU"
@@ -108,7 +109,7 @@ pub(super) async fn create(
             let text = "You have attempted to create more buckets than allowed";
             return Err(s3_error!(TooManyBuckets, "{text}").into());
         }
-        // The first region answers as if the bucket were new.
+        // us-east-1 responds as if the bucket were new.
         if store.region == CLASSIC_REGION {
             return Ok(());
         }

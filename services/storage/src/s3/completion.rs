@@ -23,7 +23,7 @@ use super::{lifecycle, lists};
 /// <https://docs.aws.amazon.com/AmazonS3/latest/userguide/qfacts.html>
 const PART_MIN_BYTES: i64 = 5 << 20;
 
-/// Returns the error for a listed part that was not uploaded so.
+/// Returns the error for a listed part that was not uploaded as listed.
 fn missing(upload: &str, part: &CompletedPart) -> S3Error {
     let text = "One or more of the specified parts could not be found.  The part may not have been \
         uploaded, or the specified entity tag may not match the part's entity tag.";
@@ -129,7 +129,7 @@ fn check_kind(upload: &Upload, named: Option<&ChecksumType>) -> S3Result<()> {
     ))
 }
 
-/// Returns the size of an object of several parts, and compares it with the declared one.
+/// Returns the size of a multipart object, and compares it with the declared one.
 fn size_of(parts: &[&Stored], declared: Option<i64>) -> S3Result<u64> {
     let size: i64 = parts.iter().map(|part| part.size).sum();
     match declared.filter(|declared| *declared != size) {
@@ -142,7 +142,7 @@ fn size_of(parts: &[&Stored], declared: Option<i64>) -> S3Result<u64> {
     }
 }
 
-/// Returns the entity tag of an object of several parts.
+/// Returns the entity tag of a multipart object.
 fn joint_etag(parts: &[&Stored]) -> String {
     let mut md5 = md5::Context::new();
     for part in parts {
@@ -175,7 +175,7 @@ struct Planned {
     files: Vec<String>,
     /// The algorithm of the checksum of the whole content. `None`: it has no such checksum.
     algorithm: Option<String>,
-    /// The secret of a customer's object, as the upload has it.
+    /// The secret of an SSE-C object, as stored with the upload.
     secret: Option<String>,
 }
 
@@ -199,7 +199,7 @@ fn plan(
         Some(algorithm) if is_composite => joint_sum(&chosen, algorithm)?,
         _ => None,
     };
-    // Without a wish for a checksum, objects with customers' keys have none.
+    // Objects with customer-provided keys have no checksum unless one is requested.
     let has_sum = upload.algorithm.is_some() || upload.customer.is_none();
     let algorithm = upload.algorithm.filter(|_| !is_composite);
     let default = (has_sum && !is_composite).then(|| DEFAULT_ALGORITHM.to_owned());
@@ -220,7 +220,7 @@ fn plan(
     })
 }
 
-/// Replaces an upload by its object. Returns the version and the expiration of the object.
+/// Replaces an upload with its object. Returns the version and the expiration of the object.
 fn finish(
     (store, tx, changes): (&Store, &Transaction<'_>, &mut Changes),
     (bucket, key, id): (&str, &str, &str),
@@ -256,7 +256,7 @@ pub(super) async fn complete(
         store.run(move |_, tx, _| plan(tx, (&bucket, &key, &id), (&listed, size, kind.as_ref())));
     let planned = planned.await?;
     let (mut entry, parts, names) = (planned.entry, planned.parts, planned.files);
-    // Other requests go on while the parts are joined.
+    // Other requests continue while the parts are joined.
     let (files, sealed, algorithm) = (store.files.clone(), planned.secret, planned.algorithm);
     let joined = blocking::run(move || {
         let secret: Option<FileSecret> = sealed.and_then(|sealed| files.opened(&sealed));

@@ -25,7 +25,7 @@ const KINDS: [(&str, &str); 4] = [
     ("inventory", "ListInventoryConfigurationsResult"),
     ("metrics", "ListMetricsConfigurationsResult"),
 ];
-/// The most configurations of a page, and the most of a kind that a bucket has.
+/// The maximum number of configurations per page, and per kind in a bucket.
 const PAGE_MAX: usize = 100;
 const ALL_MAX: i64 = 1_000;
 

@@ -1,5 +1,5 @@
-//! Requests of web pages. A browser asks first whether a page may send its request. The rules of
-//! the bucket answer. Source: <https://docs.aws.amazon.com/AmazonS3/latest/userguide/cors.html>
+//! CORS. A browser first sends a preflight to ask whether a page may send its request, and the
+//! bucket's rules decide. Source: <https://docs.aws.amazon.com/AmazonS3/latest/userguide/cors.html>
 
 use std::sync::Arc;
 
@@ -22,7 +22,7 @@ use super::answers::{Subject, check_owner, take_headers};
 use super::store::Store;
 use super::{error, settings};
 
-/// The service of S3, with the headers that browsers need.
+/// The S3 service, wrapped to add CORS headers.
 #[derive(Clone)]
 pub(crate) struct Front {
     pub(super) s3: S3Service,
@@ -35,7 +35,7 @@ struct Asked {
     bucket: String,
     origin: String,
     method: String,
-    /// The names of the wanted headers, in lower case.
+    /// The names of the requested headers, in lower case.
     headers: Vec<String>,
     is_preflight: bool,
 }
@@ -73,7 +73,7 @@ impl Asked {
     }
 }
 
-/// Whether a text fits a pattern with at most one `*`.
+/// Whether a string matches a pattern with at most one `*`.
 fn fits(pattern: &str, text: &str) -> bool {
     match pattern.split_once('*') {
         None => pattern == text,
@@ -83,7 +83,7 @@ fn fits(pattern: &str, text: &str) -> bool {
     }
 }
 
-/// Returns the headers for a page, by the first rule that fits. `None` if no rule does.
+/// Returns the headers for a page, from the first rule that matches. `None` if no rule does.
 fn allowed(rules: &[CORSRule], asked: &Asked) -> Option<HeaderMap> {
     let knows = |rule: &CORSRule, header: &String| {
         let mut patterns = rule.allowed_headers.iter().flatten();

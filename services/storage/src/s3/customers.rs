@@ -1,5 +1,5 @@
-//! Objects with the keys of customers (SSE-C). Each object has its own secret, which the customer's
-//! key seals. The key itself is not kept. Source:
+//! Objects with customer-provided keys (SSE-C). Each object has its own secret, which the
+//! customer's key encrypts. The key itself is not stored. Source:
 //! <https://docs.aws.amazon.com/AmazonS3/latest/userguide/ServerSideEncryptionCustomerKeys.html>
 
 use base64::Engine as _;
@@ -26,7 +26,8 @@ pub(super) struct CustomerKey {
     md5: String,
 }
 
-/// The secret of an object, sealed by the customer's key, and the digest of that key in base64.
+/// The secret of an object, encrypted with the customer's key, and the digest of that key in
+/// base64.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Customer {
     pub(super) md5: String,
@@ -80,7 +81,7 @@ impl CustomerKey {
     }
 }
 
-/// Makes the secret of a new object with a customer's key. Other objects have none of their own.
+/// Creates the secret of a new object with a customer's key. Other objects have none of their own.
 pub(super) fn new_secret(
     key: Option<&CustomerKey>,
     random: &SharedRandom,
@@ -94,7 +95,7 @@ pub(super) fn new_secret(
     Ok((Some(new), Some(Customer { md5, secret })))
 }
 
-/// Checks that a request asks for one way of encryption.
+/// Checks that a request asks for only one encryption method.
 pub(super) fn check_one(
     key: Option<&CustomerKey>,
     encryption: Option<&ServerSideEncryption>,
@@ -109,7 +110,7 @@ pub(super) fn check_one(
     }
 }
 
-/// Returns the secret of an object's file. `None` stands for the secret of the cluster.
+/// Returns the secret of an object's file. `None` means the cluster's secret.
 pub(super) fn secret_of(
     customer: Option<&Customer>,
     key: Option<&CustomerKey>,
@@ -154,7 +155,7 @@ pub(super) fn secret_of_part(
     })
 }
 
-/// The encryption of an object, as answers name it.
+/// The encryption of an object, as responses report it.
 #[derive(Debug, Default)]
 pub(super) struct Shown {
     pub(super) by_cluster: Option<ServerSideEncryption>,
@@ -188,7 +189,7 @@ impl Shown {
     }
 }
 
-/// Takes the customer's key out of a request.
+/// Extracts the customer's key from a request.
 macro_rules! customer_key {
     ($input:expr) => {
         $crate::s3::customers::CustomerKey::of((

@@ -1,5 +1,5 @@
-//! Deleted objects. In a bucket with versions a deletion adds a delete marker. Only the deletion of
-//! a version frees its file.
+//! Object deletion. In a versioned bucket a deletion adds a delete marker. Only the deletion of a
+//! version frees its file.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use super::error::{StoreError, malformed_xml};
 use super::store::{Changes, Store};
 use super::versions::{self, Entry, WriteCondition};
 
-/// The most keys of one request.
+/// The maximum number of keys per request.
 const KEYS_MAX: usize = 1_000;
 
 /// The outcome of a deletion, as the headers and documents of S3 describe it.
@@ -22,7 +22,7 @@ struct Deleted {
     is_marker: bool,
 }
 
-/// Deletes an object or a version. Some callers may end its retention.
+/// Deletes an object or a version. Some callers may bypass its retention.
 fn delete_one(
     (store, tx, changes): (&Store, &Transaction<'_>, &mut Changes),
     (bucket, key): (&str, &str),
@@ -81,7 +81,7 @@ pub(super) async fn delete(
 
 /// Describes an object that was not deleted.
 fn refusal(refused: &S3Error, key: String, version_id: Option<String>) -> Error {
-    // A version that is not valid is one that does not exist here.
+    // An invalid version is treated as nonexistent here.
     let other = versions::no_version();
     let refused = match refused.code() {
         S3ErrorCode::InvalidArgument => &other,

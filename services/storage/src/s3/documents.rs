@@ -1,5 +1,4 @@
-//! The documents that buckets have as settings: the check of each kind, and the members that AWS
-//! adds to it.
+//! Bucket setting documents: the validation of each kind, and the members that AWS adds to it.
 
 use bytes::Bytes;
 use s3s::dto::*;
@@ -17,13 +16,13 @@ fn read<'d, T: Deserialize<'d>>(document: &'d [u8]) -> S3Result<T> {
     read.map_err(|_| malformed_xml())
 }
 
-/// Checks that a document has the form of a type.
+/// Checks that a document parses as the given type.
 pub(super) fn valid<T: for<'d> Deserialize<'d>>(document: Bytes) -> S3Result<Bytes> {
     read::<T>(&document)?;
     Ok(document)
 }
 
-/// Refuses the document of a setting that this server cannot follow.
+/// Rejects the document of a setting that this server cannot honour.
 pub(super) fn refused(_: Bytes) -> S3Result<Bytes> {
     Err(s3_error!(
         NotImplemented,
@@ -31,7 +30,7 @@ pub(super) fn refused(_: Bytes) -> S3Result<Bytes> {
     ))
 }
 
-/// Checks a policy, which is JSON.
+/// Validates a policy, which is JSON.
 pub(super) fn policy(document: Bytes) -> S3Result<Bytes> {
     match serde_json::from_slice::<serde_json::Map<String, serde_json::Value>>(&document) {
         Ok(_) => Ok(document),
@@ -50,7 +49,8 @@ pub(super) fn payment(document: Bytes) -> S3Result<Bytes> {
     }
 }
 
-/// Checks the tags of a bucket. No tags are an empty document, which stands for no setting.
+/// Validates a bucket's tags. An empty tag set becomes an empty document, which means that the
+/// setting is unset.
 pub(super) fn tagging(document: Bytes) -> S3Result<Bytes> {
     let found = tags::of_document(read::<Tagging>(&document)?.tag_set, true)?;
     match found.is_empty() {
@@ -59,7 +59,7 @@ pub(super) fn tagging(document: Bytes) -> S3Result<Bytes> {
     }
 }
 
-/// Checks the default encryption. The objects are encrypted in any case.
+/// Validates the default encryption. The objects are encrypted in any case.
 pub(super) fn encryption(document: Bytes) -> S3Result<Bytes> {
     let rules = read::<ServerSideEncryptionConfiguration>(&document)?.rules;
     let [rule] = rules.as_slice() else {
@@ -76,7 +76,7 @@ pub(super) fn encryption(document: Bytes) -> S3Result<Bytes> {
     Ok(text.replacen("</Rule>", key, 1).into())
 }
 
-/// Completes the members of a public access block. They are false if a client leaves them out.
+/// Fills in the members of a public access block. They are false if a client omits them.
 pub(super) fn public_access(document: Bytes) -> S3Result<Bytes> {
     let read = read::<PublicAccessBlockConfiguration>(&document)?;
     let members = [
@@ -94,7 +94,7 @@ pub(super) fn public_access(document: Bytes) -> S3Result<Bytes> {
     Ok(format!("<{name} xmlns=\"{space}\">{members}</{name}>").into())
 }
 
-/// Checks the configuration of Object Lock.
+/// Validates an Object Lock configuration.
 pub(super) fn object_lock(document: Bytes) -> S3Result<Bytes> {
     lock(&document)?;
     Ok(document)
@@ -193,10 +193,10 @@ fn check_rule(rule: &LifecycleRule) -> S3Result<()> {
     }
 }
 
-/// The longest configuration with an id. Answers have up to 100 of them.
+/// The longest configuration with an id. Responses have up to 100 of them.
 const WITH_ID_MAX_BYTES: usize = 16 << 10;
 
-/// Checks the configuration with an id, such as one for metrics. The document has the id, too.
+/// Validates a configuration with an id, such as one for metrics. The document has the id, too.
 pub(super) fn with_id(name: &str, id: &str, document: Bytes) -> S3Result<Bytes> {
     let found = match name {
         "analytics" => read::<AnalyticsConfiguration>(&document)?.id,

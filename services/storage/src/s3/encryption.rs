@@ -1,8 +1,8 @@
-//! The encryption of files: AES-256-GCM in chunks, so that a part of a file can be read alone. Each
-//! file has its own key, which follows from a secret and from the name of the file.
+//! The encryption of files: AES-256-GCM in chunks, so that a part of a file can be read on its own.
+//! Each file has its own key, which is derived from a secret and from the name of the file.
 //!
-//! The nonce of a chunk is its number, with a mark for the last chunk. So chunks cannot change
-//! places, and a file cannot lose its end.
+//! The nonce of a chunk is its number, with a flag for the last chunk. So chunks cannot be
+//! reordered, and a file cannot be truncated.
 
 use std::fmt;
 use std::fs::File;
@@ -16,17 +16,17 @@ use aws_lc_rs::hmac;
 use hearth_node::credentials::Vault;
 use hearth_node::random::SharedRandom;
 
-/// The content of a chunk. In the file, its tag follows it.
+/// The plaintext size of a chunk. In the file, its tag follows it.
 const CHUNK_BYTES: usize = 64 << 10;
 const TAG_BYTES: usize = 16;
-/// The piece that is read at once: some whole chunks.
+/// The read size: several whole chunks.
 pub(super) const PIECE_BYTES: u64 = 4 * CHUNK_BYTES as u64;
-/// The end of the names of encrypted files. Earlier releases wrote files without encryption.
+/// The file name suffix of encrypted files. Earlier releases wrote files without encryption.
 const SUFFIX: &str = ".sealed";
-/// The purpose of sealed secrets, which is authenticated.
+/// The purpose of encrypted secrets, which is authenticated.
 const PURPOSE: &str = "secret of files in buckets";
 
-/// A secret that the keys of files follow from.
+/// A secret from which file keys are derived.
 #[derive(Clone)]
 pub(super) struct FileSecret([u8; 32]);
 
@@ -51,7 +51,7 @@ impl FileSecret {
         Self(secret)
     }
 
-    /// Returns the secret as a text that only the keys of the vault open.
+    /// Returns the secret encrypted, as a string that only the vault's keys can decrypt.
     pub(super) fn sealed(&self, vault: &Vault, random: &SharedRandom) -> io::Result<String> {
         let sealed = vault.seal(PURPOSE, &self.0, random);
         sealed.ok_or_else(|| failed(Unspecified))
@@ -62,7 +62,7 @@ impl FileSecret {
         Some(Self(secret.try_into().ok()?))
     }
 
-    /// Returns a vault whose key follows from this secret.
+    /// Returns a vault whose key is derived from this secret.
     pub(super) fn vault(&self) -> Vault {
         Vault::new([hex::encode(self.0).as_str()], "")
     }
@@ -91,7 +91,7 @@ fn nonce(number: u64, is_last: bool) -> Nonce {
     Nonce::assume_unique_for_key(nonce)
 }
 
-/// The encryption of a new file.
+/// Encrypts a new file.
 pub(super) struct Sealer {
     key: LessSafeKey,
     /// The number of the chunk that is not complete yet.
@@ -149,7 +149,7 @@ impl Sealer {
         &self.bytes[..self.ready]
     }
 
-    /// Drops the complete chunks. They are written.
+    /// Drops the complete chunks. They have been written.
     pub(super) fn clear(&mut self) {
         self.bytes.drain(..self.ready);
         self.ready = 0;
@@ -180,7 +180,7 @@ impl Content {
         Ok(Self { file, key, size })
     }
 
-    /// Reads the bytes from `start` to `end`. They are few.
+    /// Reads the bytes from `start` to `end`. The range is small.
     pub(super) fn read(&self, start: u64, end: u64) -> io::Result<Vec<u8>> {
         if end > self.size {
             return Err(io::ErrorKind::UnexpectedEof.into());

@@ -1,5 +1,5 @@
-//! The errors of the store, as answers of S3. A full disk has an answer of its own, because an
-//! operator can act on it.
+//! Store errors as S3 responses. A full disk has its own response, because an operator can act on
+//! it.
 
 use std::io;
 
@@ -10,7 +10,7 @@ use rusqlite::ErrorCode;
 use s3s::{S3Error, S3ErrorCode};
 use tracing::error;
 
-/// The header by which `answers` gets the elements of an error beside its code and its text.
+/// The header by which `answers` gets the elements of an error besides its code and message.
 pub(super) const ELEMENTS: &str = "x-hearth-error-elements";
 
 /// Adds elements to the document of an error, such as the name of a wrong argument.
@@ -43,7 +43,7 @@ pub(super) fn malformed_xml() -> S3Error {
 /// The reason why a request fails.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum StoreError {
-    /// The answer for the client.
+    /// The response for the client.
     #[error("{0}")]
     Refused(S3Error),
     #[error("the index of the buckets")]

@@ -1,5 +1,5 @@
-//! The files with the contents of objects. A file has a name of its own and never changes, so that
-//! a reader keeps what it has opened. The index says which object a file belongs to.
+//! The files with the contents of objects. A file has a unique name and never changes, so that a
+//! reader keeps what it has opened. The index says which object a file belongs to.
 
 use std::collections::HashSet;
 use std::fs::{self, File};
@@ -23,7 +23,7 @@ use super::error::StoreError;
 /// The largest object and the largest part. Source:
 /// <https://docs.aws.amazon.com/AmazonS3/latest/userguide/qfacts.html>
 const FILE_MAX_BYTES: u64 = 5 << 30;
-/// The piece that is written at once.
+/// The size of each write.
 const WRITE_BYTES: usize = 256 << 10;
 
 /// The algorithm for bodies without a declared checksum. Source:
@@ -38,7 +38,7 @@ pub(super) struct Files {
     secret: FileSecret,
 }
 
-/// A file that is deleted again unless it is kept.
+/// A file that is deleted unless it is explicitly kept.
 #[derive(Debug)]
 pub(super) struct Draft {
     path: PathBuf,
@@ -47,7 +47,7 @@ pub(super) struct Draft {
 }
 
 impl Draft {
-    /// Keeps the file. The index names it now.
+    /// Keeps the file. The index references it now.
     pub(super) fn keep(mut self) {
         self.is_kept = true;
     }
@@ -111,7 +111,7 @@ impl Writing {
         Ok(self)
     }
 
-    /// Completes the file, so that it survives a loss of power.
+    /// Completes the file, so that it survives a power loss.
     fn end(mut self, files: &Files) -> Result<Self, StoreError> {
         self.sealer.end()?;
         self.file.write_all(self.sealer.ready())?;
@@ -121,7 +121,7 @@ impl Writing {
     }
 }
 
-/// Reads some content of a body. Less than `WRITE_BYTES` are its end.
+/// Reads the next chunk of a body. A chunk shorter than `WRITE_BYTES` is the last.
 async fn more(body: &mut StreamingBlob) -> S3Result<Vec<u8>> {
     let mut content = Vec::new();
     while content.len() < WRITE_BYTES
@@ -174,32 +174,32 @@ impl Files {
         ))
     }
 
-    /// Opens a file. `None` stands for the secret of the cluster.
+    /// Opens a file. `None` means the cluster's secret.
     pub(super) fn read(&self, name: &str, secret: Option<&FileSecret>) -> io::Result<Content> {
         Content::open(&self.dir.join(name), name, secret.unwrap_or(&self.secret))
     }
 
-    /// Deletes a file that the index no longer names.
+    /// Deletes a file that the index no longer references.
     pub(super) fn remove(&self, name: &str) {
         remove(&self.dir.join(name));
     }
 
-    /// Returns the secret of an object as a text that only this cluster opens.
+    /// Returns an object's secret encrypted, as a string that only this cluster can decrypt.
     pub(super) fn sealed(&self, secret: &FileSecret) -> io::Result<String> {
         secret.sealed(&self.secret.vault(), &self.random)
     }
 
-    /// Opens a result of [`Self::sealed`].
+    /// Decrypts a result of [`Self::sealed`].
     pub(super) fn opened(&self, sealed: &str) -> Option<FileSecret> {
         FileSecret::open(&self.secret.vault(), sealed)
     }
 
-    /// Makes new names of files survive a loss of power.
+    /// Makes new file names survive a power loss.
     fn sync(&self) -> io::Result<()> {
         File::open(&self.dir)?.sync_all()
     }
 
-    /// Begins a new file.
+    /// Starts a new file.
     fn begin(&self, secret: Option<&FileSecret>, sums: ChecksumHasher) -> io::Result<Writing> {
         let (draft, file) = self.draft()?;
         Ok(Writing {
@@ -212,8 +212,8 @@ impl Files {
         })
     }
 
-    /// Writes a body to the disk, and checks it against the declared digests. Threads that may block
-    /// do the work, so that other requests go on.
+    /// Writes a body to the disk, and checks it against the declared digests. Blocking threads do
+    /// the work, so that other requests continue.
     pub(super) async fn write(
         &self,
         mut body: StreamingBlob,
@@ -245,7 +245,8 @@ impl Files {
         })
     }
 
-    /// Joins files to a new one, and returns the checksum of the whole. All have one secret.
+    /// Concatenates files into a new one, and returns the checksum of the whole. All share one
+    /// secret.
     pub(super) fn join(
         &self,
         names: &[String],
@@ -286,7 +287,7 @@ fn remove(path: &Path) {
     }
 }
 
-/// Returns the answer for a body that did not arrive as it was declared.
+/// Returns the error for a body that did not arrive as it was declared.
 fn broken(error: &(dyn std::error::Error + Send + Sync)) -> S3Error {
     let text = error.to_string();
     if text.contains("Sha256Mismatch") {
@@ -304,7 +305,7 @@ fn broken(error: &(dyn std::error::Error + Send + Sync)) -> S3Error {
 }
 
 impl Declared {
-    /// Returns the wish for a checksum without a value to compare it with.
+    /// Requests a checksum without a value to compare it with.
     pub(super) fn by(algorithm: &str) -> Self {
         Self {
             algorithm: Some(algorithm.to_owned()),
@@ -344,7 +345,7 @@ impl Declared {
         self.named().or(Some(DEFAULT_ALGORITHM))
     }
 
-    /// Checks the form of the declared checksum.
+    /// Validates the format of the declared checksum.
     fn check_form(&self) -> S3Result<()> {
         let sums = Self::sums(&self.checksum).into_iter();
         let named: Vec<_> = sums.filter_map(|(name, sum)| Some((name, sum?))).collect();
@@ -431,7 +432,7 @@ impl From<&Sum> for Checksum {
             _ => &mut checksum.checksum_crc64nvme,
         };
         *field = Some(sum.value.clone());
-        // The checksum of the checksums of parts ends with the number of parts.
+        // A composite checksum ends with the number of parts.
         checksum.checksum_type = Some(ChecksumType::from_static(match sum.value.contains('-') {
             true => ChecksumType::COMPOSITE,
             false => ChecksumType::FULL_OBJECT,

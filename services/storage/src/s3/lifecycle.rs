@@ -1,4 +1,4 @@
-//! The expiration of objects by the lifecycle rules of their bucket, as answers name it. This
+//! The expiration of objects under their bucket's lifecycle rules, as reported in responses. This
 //! server does not delete the objects. Source:
 //! <https://docs.aws.amazon.com/AmazonS3/latest/userguide/lifecycle-expire-general-considerations.html>
 
@@ -12,7 +12,7 @@ use super::{archive, documents, lists, settings};
 
 const DAY_S: i64 = 86_400;
 
-/// Whether a rule is for an object.
+/// Whether a rule applies to an object.
 fn fits(rule: &LifecycleRule, key: &str, entry: &Entry) -> bool {
     let has_prefix = |prefix: &Option<String>| {
         let prefix = prefix.as_deref().unwrap_or_default();
@@ -58,7 +58,7 @@ fn end(rule: &LifecycleRule, modified_ms: i64) -> Option<i64> {
     Some((last / DAY_S + 1) * DAY_S)
 }
 
-/// Returns the first expiration of an object: the time and the id of the rule.
+/// Returns the earliest expiration of an object: the time and the id of the rule.
 fn first(
     rules: &[LifecycleRule],
     (key, entry, modified): (&str, &Entry, i64),

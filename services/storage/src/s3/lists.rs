@@ -1,4 +1,4 @@
-//! The lists of objects and of versions, as answers of S3.
+//! Object and version listings, as S3 responses.
 
 use std::sync::Arc;
 
@@ -25,10 +25,10 @@ const ENCODED: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'~')
     .remove(b'/');
 
-/// Writes the keys of an answer in the encoding that the client asked for.
+/// Writes the keys of a response in the encoding that the client asked for.
 pub(super) struct Encoding(pub(super) Option<EncodingType>);
 
-/// Returns a key as a part of an address.
+/// URL-encodes a key.
 pub(super) fn encoded(key: &str) -> String {
     utf8_percent_encode(key, ENCODED).to_string()
 }
@@ -166,7 +166,7 @@ pub(super) async fn objects_v2(
         prefix: Some(encoding.of(input.prefix.unwrap_or_default())),
         max_keys: Some(most),
         key_count: i32::try_from(page.versions.len() + page.prefixes.len()).ok(),
-        // A page that begins at a token does not begin at a key.
+        // A page that starts at a token does not start at a key.
         start_after: input
             .start_after
             .filter(|_| input.continuation_token.is_none())
@@ -183,8 +183,8 @@ pub(super) async fn objects_v2(
     Ok(S3Response::with_headers(output, headers))
 }
 
-/// Returns the place of a marker in a list of versions. If the version was deleted since, the list
-/// goes on with the newest version of the key, so that none is left out.
+/// Returns the position of a marker in a list of versions. If the version was deleted since, the
+/// list continues with the newest version of the key, so that none is skipped.
 async fn position(
     store: &Arc<Store>,
     (bucket, key): (String, String),

@@ -17,7 +17,7 @@ use super::{buckets, documents, settings};
 
 /// The name of a bucket's configuration among its settings.
 pub(super) const OF_BUCKET: &str = "object-lock";
-/// The configuration of a bucket that is made with Object Lock.
+/// The configuration of a bucket that is created with Object Lock.
 pub(super) const ENABLED: &str = "<ObjectLockConfiguration xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\">\
     <ObjectLockEnabled>Enabled</ObjectLockEnabled></ObjectLockConfiguration>";
 
@@ -106,7 +106,7 @@ impl Lock {
         Some(until.into())
     }
 
-    /// Whether the retention does not allow a change. Some callers may end a retention of the mode
+    /// Whether the retention forbids a change. Some callers may bypass a retention of the mode
     /// "GOVERNANCE".
     fn retains(&self, now_ms: i64, is_bypassed: bool) -> bool {
         let is_strict = self.mode.as_deref() == Some(COMPLIANCE) || !is_bypassed;
@@ -151,7 +151,7 @@ fn check_bucket(tx: &Transaction<'_>, bucket: &str) -> Result<(), StoreError> {
     }
 }
 
-/// Checks the lock of a new object, and gives it the default retention of its bucket.
+/// Validates the lock of a new object, and gives it the default retention of its bucket.
 pub(super) fn complete(
     tx: &Transaction<'_>,
     bucket: &str,

@@ -1,14 +1,14 @@
-//! The metadata of users in headers. Text beyond ASCII has the form of RFC 2047. AWS chooses
-//! between the encodings "B" and "Q" as JavaMail does.
+//! User metadata in headers. Non-ASCII text is encoded per RFC 2047. AWS chooses between the
+//! encodings "B" and "Q" as JavaMail does.
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use percent_encoding::percent_decode_str;
 
-/// The start of the headers' names.
+/// The header name prefix.
 pub(super) const PREFIX: &str = "x-amz-meta-";
-/// The most characters of an encoded text in one word.
+/// The maximum number of characters of an encoded text in one word.
 const WORD_MAX: usize = 63;
 
 fn decoded_word(word: &str) -> Option<Vec<u8>> {
@@ -24,7 +24,7 @@ fn decoded_word(word: &str) -> Option<Vec<u8>> {
     }
 }
 
-/// Returns the text of a header's value. A value that cannot be decoded is a text itself.
+/// Returns the text of a header's value. A value that cannot be decoded is taken literally.
 fn decoded(value: &str) -> String {
     let words: Option<Vec<_>> = value.split_ascii_whitespace().map(decoded_word).collect();
     match words {
@@ -104,7 +104,7 @@ pub(super) fn headers<'m>(
 mod tests {
     use super::*;
 
-    /// The encoded texts are answers of AWS.
+    /// The encoded texts are from AWS responses.
     #[test]
     fn texts_are_encoded_as_aws_does() {
         for (text, value) in [

@@ -1,8 +1,8 @@
-//! S3: buckets and objects in a directory. The crate s3s reads requests and writes answers; the
+//! S3: buckets and objects in a directory. The crate s3s reads requests and writes responses; the
 //! table below names the handler of each operation.
 //! - `store` is the index, and `files` has the contents of objects, which `encryption` protects.
-//! - `requests` and `answers` have what the crate lacks on the wire, `cors` the way of a request.
-//! - `settings` keeps the documents of buckets, and `documents` checks them.
+//! - `requests` and `answers` have what the crate lacks on the wire, `cors` the request path.
+//! - `settings` stores the documents of buckets, and `documents` validates them.
 //! - `versions` and `walk` read the index; the other modules are handlers.
 
 mod acls;
@@ -50,7 +50,7 @@ pub(crate) use self::cors::Front;
 use self::store::Store;
 use crate::{Options, StartError};
 
-/// Opens the buckets of a directory, and returns the service that answers requests for them.
+/// Opens the buckets of a directory, and returns the service that handles requests for them.
 pub(crate) async fn open(options: Options, seams: &Seams) -> Result<Front, StartError> {
     let (seams, names) = (seams.clone(), (options.region, options.account.clone()));
     let keys = options.sealing_keys;

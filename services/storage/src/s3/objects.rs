@@ -1,4 +1,4 @@
-//! Objects: written and copied.
+//! Writing and copying objects.
 
 use std::sync::Arc;
 
@@ -95,10 +95,10 @@ fn described(written: Written, rest: Entry) -> (Draft, Entry) {
     (written.draft, entry)
 }
 
-/// The id of a new version, if the bucket has versions, and the expiration of the object.
+/// The id of a new version, if the bucket is versioned, and the expiration of the object.
 type Placed = (Option<String>, Option<String>);
 
-/// Makes a file an object.
+/// Commits a file as an object.
 async fn place(
     store: &Arc<Store>,
     (bucket, key): (String, String),
@@ -153,7 +153,7 @@ pub(super) async fn put(
     Ok(PutObjectOutput {
         e_tag,
         expiration,
-        // This answer alone leaves out the version of a suspended bucket.
+        // Only this response omits the version in a bucket with suspended versioning.
         version_id: version_id.filter(|version| version != versions::NULL),
         checksum_crc32: sum.checksum_crc32,
         checksum_crc32c: sum.checksum_crc32c,
@@ -174,7 +174,7 @@ pub(super) fn empty() -> StreamingBlob {
     StreamingBlob::from(s3s::Body::empty())
 }
 
-/// Returns the answer for a condition that does not hold.
+/// Returns the error for a failed precondition.
 pub(super) fn failed() -> S3Error {
     let text = "At least one of the pre-conditions you specified did not hold";
     s3_error!(PreconditionFailed, "{text}")
@@ -199,7 +199,7 @@ fn source(source: &CopySource) -> S3Result<(String, String, Option<String>)> {
     }
 }
 
-/// Finds an object to copy. A condition that does not hold has one answer here.
+/// Finds an object to copy. Every failed precondition gives the same error here.
 pub(super) async fn find_source(
     store: &Arc<Store>,
     from: &CopySource,
@@ -216,7 +216,7 @@ pub(super) async fn find_source(
     Ok(found)
 }
 
-/// Takes the key of the source's customer out of a request to copy.
+/// Extracts the source's customer-provided key from a copy request.
 macro_rules! source_key {
     ($input:expr) => {
         $crate::s3::customers::CustomerKey::of((
@@ -245,7 +245,7 @@ fn copied_attributes(source: Attributes, own: Attributes, input: &CopyObjectInpu
     }
 }
 
-/// Checks that a copy has another place than its source, or is changed.
+/// Checks that a copy has a different location than its source, or is changed.
 fn check_copy(input: &CopyObjectInput, is_changed: bool) -> S3Result<()> {
     let to = (input.bucket.clone(), input.key.clone(), None);
     if is_changed || source(&input.copy_source)? != to {

@@ -1,5 +1,5 @@
-//! The parts of objects that were uploaded in parts. They can be read alone, and clients ask for
-//! their sizes and checksums.
+//! The parts of objects that were uploaded in parts. They can be read individually, and clients ask
+//! for their sizes and checksums.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use super::reading::{self, ReadCondition, Selection};
 use super::store::Store;
 use super::versions::{Version, timestamp};
 
-/// The most parts in one answer.
+/// The maximum number of parts per response.
 const PAGE_MAX: i32 = 1_000;
 
 /// A part of an object.
@@ -27,7 +27,7 @@ const PAGE_MAX: i32 = 1_000;
 pub(super) struct Part {
     pub(super) number: i32,
     pub(super) size: i64,
-    /// The checksum, if the object has the checksum of its parts' checksums.
+    /// The checksum, if the object has a composite checksum.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) sum: Option<Sum>,
 }
@@ -40,7 +40,7 @@ pub(super) fn write(tx: &Transaction<'_>, parts: &[Part]) -> Result<(), StoreErr
     Ok(())
 }
 
-/// Returns the parts of an object. It has none if it was written at once.
+/// Returns the parts of an object. It has none if it was written in a single request.
 fn read(tx: &Transaction<'_>, version: &Version) -> Result<Vec<Part>, StoreError> {
     let query = "SELECT parts FROM versions WHERE id = ?";
     let parts: Option<String> = tx.query_row(query, [version.id], |row| row.get(0))?;
@@ -79,7 +79,7 @@ pub(super) fn range(
     Err(error::with(error, elements).into())
 }
 
-/// Returns a page of parts as answers have it. Only parts with checksums are described.
+/// Returns a page of parts in response form. Only parts with checksums are described.
 fn page(parts: &[Part], most: Option<i32>, marker: Option<i32>) -> GetObjectAttributesParts {
     let total_parts_count = i32::try_from(parts.len()).ok();
     if parts.iter().any(|part| part.sum.is_none()) {
@@ -146,7 +146,7 @@ pub(super) async fn attributes_of(
     let class = class.unwrap_or_else(|| StorageClass::STANDARD.to_owned());
     let (size, sum) = (version.entry.size, version.entry.sum.as_ref());
     let sum = sum.filter(|_| is_wanted("Checksum")).map(|sum| {
-        // The checksum of checksums is here without the number of parts.
+        // Here the composite checksum omits the number of parts.
         let value = sum.value.split('-').next().unwrap_or_default().to_owned();
         let (algorithm, whole) = (sum.algorithm.clone(), Checksum::from(sum));
         Checksum {

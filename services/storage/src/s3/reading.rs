@@ -1,4 +1,4 @@
-//! Objects as they are read: whole, in ranges and in parts.
+//! Reading objects: whole, by range and by part.
 
 use std::io;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ use super::store::Store;
 use super::versions::{self, Version, timestamp};
 use super::{archive, buckets, lifecycle, metadata, parts};
 
-/// The pieces of a file that are read ahead.
+/// The number of chunks of a file that are read ahead.
 const PIECES_AHEAD: usize = 2;
 
 /// The conditions of a request to read an object.
@@ -56,7 +56,7 @@ impl ReadCondition {
     }
 }
 
-/// The wanted bytes of an object.
+/// The requested bytes of an object.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) enum Selection {
     #[default]
@@ -104,7 +104,7 @@ impl Selection {
     }
 }
 
-/// An object that a request found, with the wanted part of it.
+/// An object that a request found, with the requested part of it.
 pub(super) struct Found {
     pub(super) version: Version,
     pub(super) version_id: Option<String>,
@@ -181,7 +181,7 @@ impl Found {
     }
 }
 
-/// Makes the answer of `GetObject` or `HeadObject`, which have the same fields.
+/// Builds the response of `GetObject` or `HeadObject`, which have the same fields.
 macro_rules! described {
     ($Output:ident, $store:expr, $input:expr) => {{
         let mut input = $input;

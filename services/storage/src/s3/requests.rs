@@ -1,5 +1,5 @@
-//! Requests that AWS takes and the crate s3s refuses. The crate checks their signatures first. Then
-//! they are changed here, and the operations get them.
+//! Requests that AWS accepts and the crate s3s rejects. The crate verifies their signatures first.
+//! They are then rewritten here and passed to the operations.
 
 use http::header::{AUTHORIZATION, CONTENT_LENGTH, RANGE};
 use http::{Extensions, HeaderMap, HeaderValue, Method, Uri};
@@ -13,13 +13,13 @@ use super::metadata;
 use crate::limits;
 
 const COPY_SOURCE: &str = "x-amz-copy-source";
-/// The longest document of tags.
+/// The maximum size of a tagging document.
 const TAGS_MAX_BYTES: usize = 64 << 10;
-/// The documents that stand for those that clients leave out.
+/// The default documents for those that clients omit.
 const NO_PARTS: &str = "<CompleteMultipartUpload></CompleteMultipartUpload>";
 const NO_TAGS: &str = "<Tagging><TagSet></TagSet></Tagging>";
 
-/// The way of all requests. The operations are in the service behind it.
+/// The route that all requests take. The operations are in the service behind it.
 pub(super) struct Signed(pub(super) S3Service);
 
 #[async_trait::async_trait]
@@ -56,7 +56,7 @@ impl S3Route for Signed {
         let answer =
             answer.map_err(|error| S3Error::with_source(S3ErrorCode::InternalError, error.into()));
         let (mut head, body) = answer?.into_parts();
-        // The crate does not take the status of a handler, and passes its extensions on.
+        // The crate ignores a handler's status, but forwards its extensions.
         let status = head.extensions.remove().unwrap_or(head.status);
         let mut response = S3Response::with_status(body, status);
         (response.headers, response.extensions) = (head.headers, head.extensions);
@@ -73,7 +73,7 @@ fn has_document(method: &Method, uri: &Uri) -> bool {
     *method == Method::POST || (*method == Method::PUT && (is_of_bucket || is_setting))
 }
 
-/// Changes the headers that the crate refuses. "If the range is not valid, S3 returns the whole
+/// Rewrites the headers that the crate rejects. "If the range is not valid, S3 returns the whole
 /// object."
 fn settle_headers(headers: &mut HeaderMap) -> S3Result<()> {
     let text = |value: &HeaderValue| String::from_utf8_lossy(value.as_bytes()).into_owned();
@@ -95,7 +95,7 @@ fn settle_headers(headers: &mut HeaderMap) -> S3Result<()> {
     Ok(())
 }
 
-/// Returns the document that a client leaves out and the crate needs.
+/// Returns the document that a client omits and the crate needs.
 async fn left_out(
     method: &Method,
     uri: &Uri,

@@ -1,5 +1,5 @@
 //! The settings of buckets that tools write and read back: encryption, lifecycle, policies and
-//! others. A setting is kept as the client's document. Some have no effect on this server.
+//! others. A setting is stored as the client's document. Some have no effect on this server.
 
 use std::sync::Arc;
 
@@ -19,14 +19,14 @@ use super::{buckets, configurations, locks, versions};
 
 /// The longest document. Lifecycle rules are the largest: 1,000 rules.
 const DOCUMENT_MAX_BYTES: usize = 1 << 20;
-/// The header of lifecycle answers, and its only value here. Terraform waits for it.
+/// The header of lifecycle responses, and its only value here. Terraform waits for it.
 const MINIMUM_SIZE: &str = "x-amz-transition-default-minimum-object-size";
 const MINIMUM_SIZE_VALUE: &str = "all_storage_classes_128K";
 
-/// The answer for a bucket without a setting.
+/// The response for a bucket without a setting.
 #[derive(Clone, Copy, Debug)]
 enum Unset {
-    /// The code and the text of an error with status 404.
+    /// The code and the message of an error with status 404.
     Error(&'static str, &'static str),
     Document(&'static str),
 }
@@ -36,7 +36,7 @@ struct Kind {
     /// The parameter in the query of requests.
     name: &'static str,
     unset: Unset,
-    /// The check of a new document, which returns it as it is kept.
+    /// Validates a new document and returns the form to store.
     settle: fn(Bytes) -> S3Result<Bytes>,
 }
 
@@ -166,7 +166,7 @@ const KINDS: [Kind; 15] = [
     },
 ];
 
-/// The kinds that AWS does not delete. A bucket with Object Lock has it for good.
+/// The kinds that AWS does not delete. A bucket with Object Lock has it permanently.
 const KEPT: [&str; 6] = [
     "accelerate",
     LOGGING,
@@ -284,7 +284,7 @@ impl S3Route for Settings {
             && (asked(uri).is_some() || configurations::Asked::of(uri).is_some())
     }
 
-    /// The signature is checked before.
+    /// The signature has already been verified.
     async fn check_access(&self, _: &mut S3Request<Body>) -> S3Result<()> {
         Ok(())
     }

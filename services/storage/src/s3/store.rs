@@ -1,5 +1,5 @@
-//! The index of the buckets, a database of SQLite. Each request is one transaction, and a change is
-//! on the disk before it is acknowledged.
+//! The index of the buckets, a SQLite database. Each request is one transaction, and a change is on
+//! the disk before it is acknowledged.
 
 use std::collections::HashSet;
 use std::path::Path;
@@ -41,15 +41,15 @@ CREATE TABLE IF NOT EXISTS parts (
 ) STRICT;
 ";
 
-/// The number of the schema. A newer schema gets a step that changes the tables.
+/// The schema version. A newer schema gets a migration that changes the tables.
 const SCHEMA_VERSION: i64 = 3;
-/// The step from the first schema.
+/// The migration from the first schema.
 const SECOND_SCHEMA: &str = "ALTER TABLE parts ADD COLUMN sum TEXT;";
-/// The step from the second schema.
+/// The migration from the second schema.
 const THIRD_SCHEMA: &str = "ALTER TABLE versions ADD COLUMN parts TEXT;
 ALTER TABLE uploads ADD COLUMN is_late INTEGER NOT NULL DEFAULT 0;";
 
-/// The place of the files' secret among the settings. No bucket has an empty name.
+/// The key of the files' secret among the settings. No bucket has an empty name.
 const SECRET: (&str, &str) = ("", "secret");
 
 /// The buckets of one directory.
@@ -64,15 +64,15 @@ pub(super) struct Store {
     pub(super) account: String,
 }
 
-/// The files that a transaction adds and takes away. Both happen after its commit.
+/// The files that a transaction adds and removes. Both happen after its commit.
 #[derive(Debug, Default)]
 pub(super) struct Changes {
     pub(super) kept: Vec<Draft>,
     pub(super) removed: Vec<String>,
 }
 
-/// Returns the secret of the cluster's files. The first start makes it. The index has it, sealed by
-/// the keys of the vault.
+/// Returns the secret of the cluster's files. It is created on first start and stored in the index,
+/// encrypted with the vault's keys.
 fn secret(tx: &Transaction<'_>, vault: &Vault, seams: &Seams) -> Result<FileSecret, StoreError> {
     let Some(sealed) = settings::read(tx, SECRET.0, SECRET.1)? else {
         let secret = FileSecret::new(&seams.random);
@@ -146,8 +146,8 @@ impl Store {
         self.seams.random.uuid().replace('-', "")
     }
 
-    /// Does the work in a transaction on a thread that may block. It goes on even if the client
-    /// leaves. An error takes everything back.
+    /// Does the work in a transaction on a blocking thread. It continues even if the client
+    /// disconnects. An error rolls everything back.
     pub(super) async fn run<T: Send + 'static>(
         self: &Arc<Self>,
         work: impl FnOnce(&Self, &Transaction<'_>, &mut Changes) -> Result<T, StoreError>
@@ -169,7 +169,7 @@ impl Store {
         let tx = index.transaction_with_behavior(TransactionBehavior::Immediate)?;
         let done = work(self, &tx, &mut changes)?;
         tx.commit()?;
-        // The deletion of large files takes long, and other requests go on.
+        // Deleting large files is slow, and other requests must be able to continue.
         drop(index);
         changes.kept.into_iter().for_each(Draft::keep);
         for name in &changes.removed {

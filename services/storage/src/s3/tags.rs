@@ -39,7 +39,7 @@ fn invalid<const N: usize>(text: &'static str, elements: [(&str, &str); N]) -> S
     error::with(s3_error!(InvalidTag, "{text}"), elements)
 }
 
-/// Whether a tag has only letters, digits, spaces and some signs.
+/// Whether a tag has only letters, digits, spaces and some symbols.
 fn is_valid(text: &str, chars_max: usize) -> bool {
     let is_known = |character: char| {
         character.is_alphanumeric() || character.is_whitespace() || "_.:/=+-@".contains(character)

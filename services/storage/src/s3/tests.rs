@@ -195,7 +195,7 @@ async fn a_bucket_keeps_its_object_lock() {
     assert_eq!(refused.code().as_str(), "MethodNotAllowed");
 }
 
-/// The completion gets no key, and the object needs it all the same.
+/// The completion gets no key, and the object needs it anyway.
 #[tokio::test]
 async fn an_upload_with_a_customers_key_becomes_an_object_with_it() {
     let dir = tempfile::tempdir().unwrap();

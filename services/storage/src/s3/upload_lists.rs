@@ -14,10 +14,10 @@ use super::uploads::{Upload, find, parts};
 use super::versions::timestamp;
 use super::walk::Wanted;
 
-/// The most entries of a list.
+/// The maximum number of entries in a list.
 const LIST_MAX: i32 = 1_000;
 
-/// Returns the account, which begins all uploads.
+/// Returns the account, which initiates all uploads.
 fn initiator(store: &Store) -> Option<Initiator> {
     Some(Initiator {
         display_name: Some(store.account.clone()),
@@ -84,7 +84,7 @@ struct Page {
     is_truncated: bool,
 }
 
-/// Reads a page of uploads. The uploads of a key are in the order of their beginnings.
+/// Reads a page of uploads. The uploads of a key are ordered by initiation time.
 fn page(
     (store, tx): (&Store, &Transaction<'_>),
     bucket: &str,

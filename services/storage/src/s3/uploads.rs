@@ -18,7 +18,7 @@ use super::reading::ReadCondition;
 use super::store::{Changes, Store};
 use super::versions::{Attributes, timestamp};
 
-/// The highest number of a part. Source:
+/// The highest part number. Source:
 /// <https://docs.aws.amazon.com/AmazonS3/latest/userguide/qfacts.html>
 const PART_NUMBER_MAX: i32 = 10_000;
 
@@ -39,7 +39,7 @@ pub(super) struct Upload {
     /// The customer whose key is needed for each part.
     #[serde(default)]
     pub(super) customer: Option<Customer>,
-    /// The secret of the customer's object, sealed by the cluster. The completion has no key.
+    /// The secret of the customer's object, encrypted by the cluster. The completion has no key.
     #[serde(default)]
     pub(super) secret: Option<String>,
 }
@@ -80,7 +80,7 @@ pub(super) fn find(
 }
 
 /// Checks that the whole object can have a checksum of a type. "FULL_OBJECT" needs a CRC, and
-/// "COMPOSITE" another algorithm than CRC64NVME.
+/// "COMPOSITE" an algorithm other than CRC64NVME.
 fn check_kind(algorithm: Option<&str>, kind: Option<&ChecksumType>) -> S3Result<()> {
     let algorithm = algorithm.unwrap_or(DEFAULT_ALGORITHM);
     Declared::by(algorithm).hasher()?;
@@ -135,7 +135,7 @@ pub(super) async fn create(
         upload.kind(),
         Shown::new(upload.customer.as_ref(), &upload.attributes),
     );
-    // Lists have the uploads of a key in the order of their beginnings.
+    // Listings order a key's uploads by initiation time.
     let id = format!("{:012x}{}", store.now(), &store.new_id()[12..]);
     let (bucket, key) = (input.bucket.clone(), input.key.clone());
     let upload_id = Some(id.clone());
@@ -375,7 +375,7 @@ pub(super) fn parts(tx: &Transaction<'_>, upload: &str) -> Result<Vec<Stored>, S
     Ok(rows?.collect::<Result<_, _>>()?)
 }
 
-/// Ends an upload, and frees its files.
+/// Removes an upload, and frees its files.
 pub(super) fn end(tx: &Transaction<'_>, changes: &mut Changes, id: &str) -> Result<(), StoreError> {
     changes
         .removed

@@ -21,7 +21,7 @@ use super::{buckets, objects};
 /// The version id of objects that were written without versioning.
 pub(super) const NULL: &str = "null";
 
-/// The most bytes of user metadata. Source:
+/// The maximum size of user metadata. Source:
 /// <https://docs.aws.amazon.com/AmazonS3/latest/userguide/UsingMetadata.html>
 const METADATA_MAX_BYTES: usize = 2 << 10;
 /// The storage classes of objects.
@@ -213,7 +213,7 @@ pub(super) struct WriteCondition {
     pub(super) if_none_match: Option<ETagCondition>,
 }
 
-/// Returns the error for a condition that AWS does not take.
+/// Returns the error for a condition that AWS does not accept.
 fn not_taken(header: &str, why: &str) -> S3Error {
     let text = "A header you provided implies functionality that is not implemented";
     let elements = [("Header", header), ("additionalMessage", why)];
@@ -221,7 +221,7 @@ fn not_taken(header: &str, why: &str) -> S3Error {
 }
 
 impl WriteCondition {
-    /// Makes the condition of a new object: it replaces nothing, or the object with a tag.
+    /// Builds the condition of a new object: it replaces nothing, or the object with a given ETag.
     pub(super) fn new(
         if_match: Option<ETagCondition>,
         if_none_match: Option<ETagCondition>,
@@ -244,8 +244,9 @@ impl WriteCondition {
         }
     }
 
-    /// Returns the error for an upload that began before the object was changed. "If a conflicting
-    /// operation occurs during the upload, S3 returns a 409 ConditionalRequestConflict response."
+    /// Returns the error for an upload that started before the object was changed. "If a
+    /// conflicting operation occurs during the upload, S3 returns a 409 ConditionalRequestConflict
+    /// response."
     pub(super) fn check_late(&self, key: &str) -> S3Result<()> {
         let condition = match (&self.if_match, &self.if_none_match) {
             (None, None) => return Ok(()),
@@ -292,7 +293,7 @@ impl WriteCondition {
 }
 
 /// Adds the newest version of a key: an object with its file, or a delete marker. Returns its id if
-/// the bucket has versions.
+/// the bucket is versioned.
 pub(super) fn add(
     (store, tx, changes): (&Store, &Transaction<'_>, &mut Changes),
     (bucket, key): (&str, &str),
@@ -325,7 +326,7 @@ pub(super) fn add(
     Ok(versioning.is_some().then_some(version))
 }
 
-/// Marks the uploads of an object that is changed. They cannot end with a condition.
+/// Marks the uploads of an object that is changed. They can no longer be completed conditionally.
 fn delay(tx: &Transaction<'_>, (bucket, key): (&str, &str)) -> Result<(), StoreError> {
     let mut mark =
         tx.prepare_cached("UPDATE uploads SET is_late = 1 WHERE bucket = ? AND key = ?")?;
@@ -333,7 +334,7 @@ fn delay(tx: &Transaction<'_>, (bucket, key): (&str, &str)) -> Result<(), StoreE
     Ok(())
 }
 
-/// Deletes one version for good. Returns whether it was a delete marker.
+/// Deletes one version permanently. Returns whether it was a delete marker.
 pub(super) fn remove(
     tx: &Transaction<'_>,
     changes: &mut Changes,

@@ -1,4 +1,4 @@
-//! A page of a bucket's list: the keys in their order, with those below a delimiter grouped to
+//! A page of a bucket's list: the keys in their order, with those below a delimiter grouped into
 //! common prefixes. Source:
 //! <https://docs.aws.amazon.com/AmazonS3/latest/userguide/using-prefixes.html>
 
@@ -7,19 +7,19 @@ use rusqlite::{Transaction, params};
 use super::error::StoreError;
 use super::versions::{COLUMNS, Version};
 
-/// The most entries of a page.
+/// The maximum number of entries per page.
 const PAGE_MAX: i32 = 1_000;
-/// A character behind all others, for the end of the keys with a prefix.
+/// A character that sorts after all others, for the end of the keys with a prefix.
 const LAST: char = char::MAX;
 
-/// The wanted part of a list.
+/// The requested part of a listing.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Wanted {
     pub(super) prefix: String,
     pub(super) delimiter: Option<String>,
-    /// The list goes on behind this key or common prefix.
+    /// The list continues after this key or common prefix.
     pub(super) after: String,
-    /// The list goes on behind this version of that key, by its id in the index.
+    /// The list continues after this version of that key, by its id in the index.
     pub(super) after_version: Option<i64>,
     pub(super) most: i32,
     /// Whether old versions and delete markers are listed, too.
@@ -83,7 +83,7 @@ pub(super) fn page(
             }
             let is_hidden = !wanted.has_versions && (version.file.is_none() || !is_newest);
             let prefix = wanted.common_prefix(&version.key);
-            // A list that begins in a group does not have the group.
+            // A list that starts inside a group does not include the group.
             let is_listed = prefix
                 .as_ref()
                 .is_some_and(|prefix| wanted.after.starts_with(prefix));

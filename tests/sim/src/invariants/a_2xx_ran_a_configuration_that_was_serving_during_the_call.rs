@@ -1,16 +1,16 @@
-//! An answer of 2xx comes from a configuration that the function had at some time during the call.
-//! If an alias was called, the answer comes from a version that the alias pointed to. A gateway or
-//! worker that is cut off goes on with its old data. So a cut, and the time to catch up after the
-//! cut, extends the call backwards.
+//! A 2xx response comes from a configuration that the function had at some time during the call. If
+//! an alias was called, the response comes from a version that the alias pointed to. A gateway or
+//! worker that is partitioned continues with its old data. So a partition, and the time to catch up
+//! after it, extends the call backwards.
 
 use crate::ledger::{Ending, Invocation, Seen, Written};
 
-/// The longest time in which a change reaches every gateway and worker that is not cut off, in
+/// The maximum time until a change reaches every gateway and worker that is not partitioned, in
 /// milliseconds. The time includes the preparation (Pending to Active).
 pub const SPREAD_MS: u64 = 6_000;
 
-/// The time after its request in which a write of unknown outcome may be carried out, in
-/// milliseconds. The time covers a client's timeout and a controller's timeout.
+/// The time after its request in which a write of unknown outcome may be applied, in milliseconds.
+/// The time covers a client's timeout and a controller's timeout.
 const OPEN_MS: u64 = 30_000;
 
 /// The times in which some node may not have the newest changes: the faults, and the time after a
@@ -23,7 +23,7 @@ pub struct Disturbed {
 }
 
 impl Disturbed {
-    /// Notes that a fault is under way, or has just ended.
+    /// Records that a fault is active, or has just ended.
     pub fn note(&mut self, now_ms: u64) {
         if !self.lasts(now_ms) {
             self.began_ms = now_ms;
@@ -65,8 +65,8 @@ fn may_count(values: &[Written], written: &Written, from_ms: u64, to_ms: u64) ->
     written.began_ms <= to_ms && !replaced
 }
 
-/// Checks an invocation that has ended. `known_since_ms` is the last time at which the nodes on its
-/// way surely had all changes.
+/// Checks an invocation that has completed. `known_since_ms` is the last time at which the nodes on
+/// its path surely had all changes.
 pub fn on_end(seen: &mut Seen, invocation: &Invocation, known_since_ms: u64, at_ms: u64) {
     let Some(Ending::Ran { value }) = invocation.ending else {
         return;

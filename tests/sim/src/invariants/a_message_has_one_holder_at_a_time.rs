@@ -9,8 +9,8 @@ pub const HIDDEN_MS: u64 = 10_000;
 /// leader, which may be another one by then.
 const SLACK_MS: u64 = 4_000;
 
-/// Checks messages with their ids, which were asked for and received at these times. A consumer has
-/// a message from some moment between them.
+/// Checks messages with their ids, which were requested and received at these times. A consumer
+/// holds a message from some moment between them.
 pub fn on_receive(seen: &mut Seen, messages: &[(Place, String)], (asked_ms, at_ms): (u64, u64)) {
     for (place, id) in messages {
         let message = seen.queued.entry(*place).or_default();
@@ -27,7 +27,7 @@ pub fn on_receive(seen: &mut Seen, messages: &[(Place, String)], (asked_ms, at_m
     }
 }
 
-/// Notes that a consumer deletes a message. If its sender still waits, the gateway may append the
+/// Records that a consumer deletes a message. If its sender still waits, the gateway may append the
 /// message again with the same id. A queue delivers at least once, so that copy is a new message.
 pub fn on_delete(seen: &mut Seen, (place, id): &(Place, String)) {
     let message = seen.queued.entry(*place).or_default();
@@ -43,7 +43,7 @@ pub fn are_received(seen: &Seen) -> bool {
     accepted.all(|one| !one.received.is_empty())
 }
 
-/// Checks the messages after the time that they may take.
+/// Checks the messages after their allowed time has passed.
 pub fn check(seen: &mut Seen, at_ms: u64) {
     let accepted = seen.queued.iter().filter(|(_, one)| one.is_accepted);
     let lost = accepted.filter(|(_, one)| one.received.is_empty());

@@ -1,5 +1,5 @@
-//! The calls to the metadata of a function are linearizable. Their answers fit a run in which the
-//! calls are made one after the other, in an order that agrees with their times. So every later
+//! The calls to the metadata of a function are linearizable. Their responses fit a run in which the
+//! calls are made sequentially, in an order that is consistent with their times. So every later
 //! read sees an acknowledged write, and no read sees less than an earlier read.
 
 use crate::history::{Fits, check_function};

@@ -1,17 +1,17 @@
-//! An event invocation that was answered 202 is run to its end, even if nodes are lost after the
-//! answer. An event invocation without an answer may be run. An event invocation that was sent
+//! An event invocation that got a 202 response runs to completion, even if nodes are lost after the
+//! response. An event invocation without a response may be run. An event invocation that was sent
 //! after the last fault is run once.
 
 use crate::ledger::Seen;
 
-/// Whether all accepted events have been run to their end.
+/// Whether all accepted events have run to completion.
 pub fn holds(seen: &Seen) -> bool {
     let mut accepted = seen.events.values().filter(|e| e.accepted_ms.is_some());
     accepted.all(|event| event.done > 0)
 }
 
-/// Checks the events after the time that they may take. An event that was sent after `healed_ms` is
-/// run once.
+/// Checks the events after their allowed time has passed. An event that was sent after `healed_ms`
+/// is run once.
 pub fn check(seen: &mut Seen, healed_ms: u64, at_ms: u64) {
     let accepted = seen.events.iter().filter(|(_, e)| e.accepted_ms.is_some());
     let lost: Vec<_> = accepted.filter(|(_, event)| event.done == 0).collect();

@@ -1,11 +1,11 @@
-//! Every invocation that was sent has ended, with an answer unless something failed on its way. No
-//! invocation was run more often than allowed. An event is not run again after the loss of its
-//! sandbox, as its function may have done its work.
+//! Every invocation that was sent has completed, with a response unless something failed along the
+//! way. No invocation was run more often than allowed. An event is not run again after the loss of
+//! its sandbox, as its function may have done its work.
 
 use crate::ledger::{Ending, Seen};
 
 /// Checks all invocations when nothing runs any more. An invocation that was sent after `healed_ms`
-/// must have an answer.
+/// must have a response.
 pub fn check(seen: &mut Seen, healed_ms: u64, at_ms: u64) {
     let mut broken = Vec::new();
     for (nonce, invocation) in &seen.invocations {

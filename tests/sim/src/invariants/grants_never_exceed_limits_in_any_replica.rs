@@ -4,7 +4,7 @@
 //!
 //! A controller that catches up applies many entries between two checks. In these entries a limit
 //! may have been raised, used and lowered again. So for many entries the check takes the highest
-//! limit that any controller had on the way.
+//! limit that any controller had in between.
 
 use std::collections::BTreeMap;
 
@@ -83,7 +83,7 @@ mod tests {
     }
 
     impl Looks {
-        /// Returns the number of broken promises after this check.
+        /// Returns the number of violations after this check.
         fn at(&mut self, replica: &'static str, applied: u64, sum: u64, limit: u64) -> usize {
             let pool = [("p".to_owned(), sum, limit)];
             let last = self.replicas.entry(replica).or_default();

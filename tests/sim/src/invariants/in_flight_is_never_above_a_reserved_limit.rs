@@ -1,11 +1,11 @@
 //! The events in the sandboxes of a function with reserved concurrency are never more than its
 //! limit, with any fault. They are counted at each event that enters. A limit that was lowered
-//! counts once the permits above it can have drained. The permits of a silent worker are taken back
+//! counts once the permits above it can have drained. The permits of a silent worker are reclaimed
 //! only after its lease, the margin and the function's timeout.
 
 use crate::ledger::{Key, Seen, Written};
 
-/// The longest time in which permits above a lowered limit may be used, in milliseconds. The time
+/// The maximum time in which permits above a lowered limit may be used, in milliseconds. The time
 /// covers lease, margin, timeout, an election and the messages, with the clocks' drift.
 pub const DRAIN_MS: u64 = 15_000;
 
@@ -14,7 +14,7 @@ fn highest(limits: &[Written], now_ms: u64) -> Option<u64> {
     // The last limit that surely was in force long enough, and all later writes.
     let drained = |w: &Written| w.acked_ms.is_some_and(|at| at + DRAIN_MS < now_ms);
     let from = limits.iter().rposition(drained).unwrap_or(0);
-    // An earlier write without an answer may have been carried out after that limit.
+    // An earlier write without a response may have been applied after that limit.
     let open = limits[..from].iter().filter(|w| w.acked_ms.is_none());
     let possible = limits[from..].iter().chain(open);
     possible.map(|w| w.value).max()

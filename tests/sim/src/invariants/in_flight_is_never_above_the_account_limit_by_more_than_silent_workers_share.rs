@@ -1,6 +1,6 @@
 //! The unreserved events of an account in sandboxes are never more than its unreserved limit plus
-//! the shares that silent workers lost. A worker that is cut off goes on with its share (static
-//! stability). Meanwhile the other workers may get that share.
+//! the shares that silent workers lost. A worker that is partitioned continues with its share
+//! (static stability). Meanwhile the other workers may get that share.
 
 use std::collections::{BTreeMap, BTreeSet};
 

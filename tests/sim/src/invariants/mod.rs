@@ -1,5 +1,5 @@
-//! The promises of the cluster, one in each file, named as its sentence. `on_*` functions are
-//! called when something happens, `check` functions at the end of a phase. Broken promises go into
+//! The cluster's invariants, one per file, each file named after its statement. `on_*` functions
+//! are called when something happens, `check` functions at the end of a phase. Violations go into
 //! the ledger.
 
 pub mod a_2xx_ran_a_configuration_that_was_serving_during_the_call;

@@ -1,11 +1,11 @@
 //! The whole of every limit can be used at once, and no more than that, when everything has healed
-//! and nothing runs. No permit is lost or given twice in a crash, with a worker that left, or
+//! and nothing runs. No permit is lost or granted twice in a crash, with a worker that left, or
 //! between two messages.
 
 use crate::ledger::{Key, Seen};
 
 /// Checks the peak that was reached while more was offered than the limit. A peak in `least..=most`
-/// is right.
+/// is correct.
 pub fn check(seen: &mut Seen, key: &Key, (least, most): (u64, u64), at_ms: u64) {
     let peak = seen.peaks.get(key).copied().unwrap_or(0);
     let peak = u64::try_from(peak).unwrap_or(u64::MAX);

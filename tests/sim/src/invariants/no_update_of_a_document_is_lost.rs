@@ -1,6 +1,6 @@
-//! The updates of one document happen one after the other, and each makes a version of its own. The
-//! last read returns the newest version that a client got as an answer, or a later version. So no
-//! check of a transaction passes on stale data.
+//! The updates of one document happen sequentially, and each creates its own version. The last read
+//! returns the newest version that a client got in a response, or a later version. So no
+//! transaction condition passes on stale data.
 
 use std::collections::BTreeMap;
 
@@ -8,8 +8,8 @@ use crate::ledger::{Seen, Update};
 
 const PROMISE: &str = "no update of a document is lost";
 
-/// Compares a document that was read with the updates that were answered before the read. `None`:
-/// the document does not exist.
+/// Compares a document that was read with the updates that were acknowledged before the read.
+/// `None`: the document does not exist.
 pub fn check(
     seen: &mut Seen,
     (name, answered): (&str, &[Update]),

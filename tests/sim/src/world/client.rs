@@ -14,7 +14,7 @@ use super::hosts::{GATEWAY_PORT, RUNTIME};
 /// The client's timeout. It is longer than a gateway's own deadlines.
 const TIMEOUT: Duration = Duration::from_secs(12);
 
-/// An answer.
+/// A response.
 #[derive(Debug)]
 pub(crate) struct Answer {
     pub(crate) status: u16,
@@ -28,7 +28,7 @@ impl Answer {
     }
 }
 
-/// Sends one request. `None`: no answer.
+/// Sends one request. `None`: no response.
 pub(crate) async fn call(
     gateway: &str,
     account: &str,
@@ -47,7 +47,7 @@ pub(crate) async fn call(
     exchange(gateway, (account, "lambda"), request, body).await
 }
 
-/// Sends one request to Parameter Store. `None`: no answer.
+/// Sends one request to Parameter Store. `None`: no response.
 pub(crate) async fn parameters(
     gateway: &str,
     account: &str,
@@ -62,7 +62,7 @@ pub(crate) async fn parameters(
     exchange(gateway, (account, "ssm"), request, body.to_string().into()).await
 }
 
-/// Sends one request to SQS. `None`: no answer.
+/// Sends one request to SQS. `None`: no response.
 pub(crate) async fn queues(
     gateway: &str,
     account: &str,

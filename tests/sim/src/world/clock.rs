@@ -1,17 +1,17 @@
-//! The clocks of a host: a monotonic clock with a rate of its own, and a wall clock that is wrong
-//! and may be set.
+//! The clocks of a host: a monotonic clock with its own rate, and a wall clock that is wrong and
+//! may be set.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
 use hearth_node::clock::Clock;
 
-/// The wall clock at the begin of a run: a day in 2030.
+/// The wall clock at the start of a run: a day in 2030.
 const BEGIN_UNIX_MS: i64 = 1_900_000_000_000;
-/// The monotonic clock at the begin of a run. The value is not 0, so that subtraction is tested.
+/// The monotonic clock at the start of a run. The value is not 0, so that subtraction is tested.
 const BEGIN_MONOTONIC_US: u64 = 1_000_000_000;
 
-/// The clocks of one host. They go on while the host's process is down.
+/// The clocks of one host. They keep running while the host's process is down.
 #[derive(Debug)]
 pub(crate) struct SimClock {
     /// The drift of the host's clock in parts per thousand: positive for a fast clock, negative for

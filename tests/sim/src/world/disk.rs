@@ -1,8 +1,8 @@
-//! A controller's disk, which loses unsynced data in a crash. As in a power cut, a first part of
-//! the unsynced writes to the log stays. Each of these writes is whole, as the database drops torn
-//! writes (`controller/src/raft/store/torn.rs`). A file name that was made, changed or removed
-//! since the last sync of its directory may be there or not. There may also be a torn file, from a
-//! write that had not ended.
+//! A controller's disk, which loses unsynced data in a crash. As in a power cut, a prefix of the
+//! unsynced writes to the log survives. Each of these writes is complete, as the database drops
+//! torn writes (`controller/src/raft/store/torn.rs`). A file name that was created, changed or
+//! removed since the last sync of its directory may or may not be there. There may also be a torn
+//! file, from a write that had not completed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -56,7 +56,7 @@ impl Content {
 /// One database.
 #[derive(Default)]
 struct Database {
-    /// The content for the running process, and below it the content that every crash leaves.
+    /// The content for the running process, and below it the content that survives any crash.
     seen: Content,
     durable: Content,
     unsynced: Vec<Write>,
@@ -64,12 +64,12 @@ struct Database {
 
 struct State {
     chance: Chance,
-    /// The longest sync, in milliseconds.
+    /// The maximum duration of a sync, in milliseconds.
     sync_max_ms: u64,
     /// The databases by directory.
     databases: BTreeMap<PathBuf, Database>,
-    /// The files by path: the content for the running process, and below it the files that every
-    /// crash leaves.
+    /// The files by path: the content for the running process, and below it the files that survive
+    /// any crash.
     files: BTreeMap<PathBuf, Vec<u8>>,
     durable_files: BTreeMap<PathBuf, Vec<u8>>,
 }
@@ -82,8 +82,8 @@ impl State {
         if is_there { seen } else { durable }.cloned()
     }
 
-    /// Returns a first part of a snapshot, as after a crash during its write. A snapshot gets its
-    /// final name only when it is whole.
+    /// Returns a prefix of a snapshot, as after a crash during its write. A snapshot gets its final
+    /// name only when it is complete.
     fn torn(&mut self) -> Option<(PathBuf, Vec<u8>)> {
         let (path, whole) = self.files.last_key_value()?;
         let length = u64::try_from(whole.len()).unwrap_or(u64::MAX);
@@ -121,7 +121,7 @@ impl SimDisk {
         self.state().sync_max_ms = sync_max_ms;
     }
 
-    /// Cuts the machine's power. A first part of the unsynced writes may have reached the disk.
+    /// Cuts the machine's power. A prefix of the unsynced writes may have reached the disk.
     pub(crate) fn crash(&self) {
         let state = &mut *self.state();
         for database in state.databases.values_mut() {

@@ -11,11 +11,11 @@ use crate::invariants::no_update_of_a_document_is_lost as promise;
 use crate::ledger::Update;
 use crate::plan::{ACCOUNTS, Plan};
 
-/// The parameters that are updated. They are few, so that updates meet.
+/// The parameters that are updated. They are few, so that updates conflict.
 const NAMES: [&str; 2] = ["/p/1", "/p/2"];
 /// The mean pause between two pairs of updates, in milliseconds.
 const PAUSE_MS: u64 = 400;
-/// The pause before a read without an answer is tried again, in milliseconds.
+/// The delay before a read without a response is retried, in milliseconds.
 const AGAIN_MS: u64 = 250;
 
 /// Sends updates until the load is over.
@@ -48,15 +48,15 @@ async fn update(users: &Users, gateway: &str, name: &str, number: u64) {
     }
 }
 
-/// Reads every parameter from the healed cluster, and compares it with the answers to the clients.
-/// Returns false if a parameter could not be read in time.
+/// Reads every parameter from the healed cluster, and compares it with the responses to the
+/// clients. Returns false if a parameter could not be read in time.
 pub(super) async fn read_back(users: &Users, until_ms: u64) -> bool {
     let gateways = Plan::names('g', users.plan.size.gateways);
     for name in NAMES {
         let body = json!({ "Name": name });
         let (answered, found) = loop {
-            // The answers are copied before the read: an update that is answered during the read
-            // may have happened after it.
+            // The responses are copied before the read: an update that is acknowledged during the
+            // read may have happened after it.
             let answered = users.ledger.seen().updates.get(name).cloned();
             let Some(answered) = answered else {
                 break (Vec::new(), Value::Null);

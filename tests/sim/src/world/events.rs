@@ -1,5 +1,4 @@
-//! The event invocations of the load. Their clients forget them after the answer that they are
-//! accepted.
+//! The event invocations of the load. Their clients forget them once they are accepted.
 
 use super::client;
 use super::load::{Users, pause};

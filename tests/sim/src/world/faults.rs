@@ -1,4 +1,4 @@
-//! The faults of the plan on the simulated network and hosts: their begin and their end.
+//! Starts and ends the plan's faults on the simulated network and hosts.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -24,7 +24,7 @@ pub(crate) struct Faults {
     controllers: BTreeMap<String, Controller>,
     began_ms: Option<u64>,
     next: usize,
-    /// The faults under way, each with its end.
+    /// The active faults, each with its end time.
     under_way: Vec<(u64, FaultKind)>,
     down: BTreeSet<String>,
     is_over: bool,
@@ -66,8 +66,8 @@ impl Faults {
         !self.under_way.is_empty()
     }
 
-    /// Begins and ends the faults that are due. Returns the workers that the faults under way may
-    /// cut off.
+    /// Starts and ends the faults that are due. Returns the workers that the active faults may cut
+    /// off.
     pub(crate) fn step(&mut self, sim: &mut Sim<'_>, ledger: &Ledger, now: u64) -> Vec<String> {
         if let Some(began) = self.began_ms
             && !self.is_over
@@ -97,7 +97,7 @@ impl Faults {
         self.touched()
     }
 
-    /// Returns the workers that may seem silent. A fault at a controller may make every worker seem
+    /// Returns the workers that may seem silent. A fault on a controller may make every worker seem
     /// silent.
     fn touched(&self) -> Vec<String> {
         let workers = Plan::names('w', self.plan.size.workers);
@@ -115,8 +115,8 @@ impl Faults {
             .collect()
     }
 
-    /// Returns the fault with the name of the present leader in place of "the leader". Without a
-    /// leader, the fault gets the first controller.
+    /// Returns the fault with the name of the current leader in place of "the leader". Without a
+    /// leader, the fault targets the first controller.
     fn of_now(&self, kind: FaultKind) -> FaultKind {
         let leads = |(_, controller): &(&String, &Controller)| {
             let inside = controller.slot.inside();
@@ -243,7 +243,7 @@ impl Faults {
         }
     }
 
-    /// Ends every fault for good.
+    /// Ends every fault permanently.
     pub(crate) fn heal(&mut self, sim: &mut Sim<'_>, ledger: &Ledger) {
         let now = u64::try_from(sim.elapsed().as_millis()).unwrap_or(u64::MAX);
         ledger.trace(now, "healed");

@@ -45,7 +45,7 @@ pub(crate) struct Inside {
     pub(crate) controller: Option<Arc<Controller>>,
     /// The number of starts.
     pub(crate) lives: u64,
-    /// The reason for which the process has ended itself.
+    /// The reason why the process exited by itself.
     pub(crate) fatal: Option<String>,
 }
 
@@ -79,7 +79,7 @@ impl Host {
         }
     }
 
-    /// Returns the seams for one life of the host.
+    /// Returns the seams for one run of the host.
     fn seams(&self) -> Seams {
         let boot = self.boots.fetch_add(1, Ordering::Relaxed);
         Seams {
@@ -118,7 +118,7 @@ fn controllers(plan: &Plan) -> Vec<String> {
         .collect()
 }
 
-/// Runs a controller until it crashes or ends itself.
+/// Runs a controller until it crashes or exits.
 pub(crate) async fn controller(host: Host, plan: Arc<Plan>, disk: SimDisk, slot: Slot) {
     let peers: BTreeMap<u64, String> = (1..).zip(controllers(&plan)).collect();
     let mut options = hearth_controller::Options {
@@ -232,7 +232,7 @@ pub(crate) async fn gateway(host: Host, plan: Arc<Plan>) {
     }
 }
 
-/// Makes the directory of the one runtime pack. The fake driver plays its program.
+/// Creates the directory of the one runtime pack. The fake driver simulates its program.
 pub(crate) fn make_runtimes(dir: &Path) -> std::io::Result<()> {
     let pack = dir.join(RUNTIME);
     std::fs::create_dir_all(pack.join("root/var/task"))?;

@@ -70,7 +70,7 @@ impl Users {
                 self.note_limit(&key, limit, began, Some(now_ms()));
                 true
             }
-            // The request was refused, so the limit will never be in force.
+            // The request was rejected, so the limit will never be in force.
             Some(400..500) => {
                 let mut seen = self.ledger.seen();
                 if let Some(limits) = seen.limits.get_mut(&key) {

@@ -1,4 +1,4 @@
-//! The open-loop load: invocations and calls to the metadata at times that do not wait for answers.
+//! The open-loop load: invocations and calls to the metadata sent without waiting for responses.
 //! The probes of the healed cluster start here too.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -33,9 +33,9 @@ pub(crate) struct Phase {
     pub(crate) is_load_over: bool,
     /// The times in which nodes may not have the newest changes.
     pub(crate) disturbed: Disturbed,
-    /// Whether the probes may begin.
+    /// Whether the probes may start.
     pub(crate) may_probe: bool,
-    /// Whether the probes have ended.
+    /// Whether the probes have finished.
     pub(crate) is_probed: bool,
     next_nonce: u64,
 }
@@ -184,7 +184,7 @@ impl Users {
         self.note_values(key, (value, None), began_ms, acked_ms);
     }
 
-    /// Notes a write of a value. `also` is the value of a second version that serves too.
+    /// Records a write of a value. `also` is the value of a second version that serves too.
     pub(crate) fn note_values(
         &self,
         key: &Key,
@@ -231,7 +231,7 @@ impl Users {
         }
     }
 
-    /// Sends one invocation. Returns true if the function ran and answered.
+    /// Sends one invocation. Returns true if the function ran and responded.
     pub(crate) async fn invoke(
         &self,
         function: &FunctionPlan,
@@ -358,7 +358,7 @@ impl Users {
                 _ => Ask::Get,
             };
             let gateway = self.gateway(&mut chance);
-            // Some clients read a write at once after its answer, through another gateway.
+            // Some clients read a write immediately after its response, through another gateway.
             let reader = chance.percent(50).then(|| self.gateway(&mut chance));
             let users = self.clone();
             tokio::spawn(async move {
@@ -399,8 +399,8 @@ impl Users {
         };
         let at_ms = now_ms();
         let key = (account.to_owned(), name.to_owned());
-        // The call is noted before it is sent. A call that is still under way at the end of the run
-        // may have been carried out.
+        // The call is recorded before it is sent. A call that is still in flight at the end of the
+        // run may have been applied.
         let at = {
             let mut seen = self.ledger.seen();
             let began = seen.moment();
@@ -429,7 +429,7 @@ impl Users {
     }
 }
 
-/// Adds a write, or adds the end to a write that was noted when it was sent.
+/// Adds a write, or adds the completion to a write that was recorded when it was sent.
 pub(crate) fn note(writes: &mut Vec<Written>, written: Written) {
     let same = |w: &&mut Written| w.value == written.value && w.began_ms == written.began_ms;
     match writes.iter_mut().find(same) {
@@ -438,7 +438,7 @@ pub(crate) fn note(writes: &mut Vec<Written>, written: Written) {
     }
 }
 
-/// Returns the meaning of an answer. `None`: the outcome is unknown.
+/// Interprets a response. `None`: the outcome is unknown.
 fn said(ask: Ask, answer: &Answer) -> Option<Said> {
     match (ask, answer.status) {
         (_, 404) => Some(Said::Missing),

@@ -33,20 +33,20 @@ use crate::invariants::in_flight_is_never_above_the_account_limit_by_more_than_s
 use crate::ledger::{Key, Ledger};
 use crate::plan::Plan;
 
-/// The longest time until the first functions are ready, in milliseconds.
+/// The maximum time until the first functions are ready, in milliseconds.
 const READY_WITHIN_MS: u64 = 60_000;
-/// The longest time until all requests have ended, in milliseconds: the clients' timeout and a
+/// The maximum time until all requests have completed, in milliseconds: the clients' timeout and a
 /// little more.
 const QUIET_WITHIN_MS: u64 = 20_000;
-/// The longest time until accepted events have run, in milliseconds. It covers the leases of lost
-/// gateways, and the pauses after throttles and system errors.
+/// The maximum time until accepted events have run, in milliseconds. It covers the leases of lost
+/// gateways, and the delays after throttles and system errors.
 const EVENTS_WITHIN_MS: u64 = 240_000;
 /// The time after which the events that lost gateways had leased are run again, in milliseconds,
-/// even if they ran before. The probes must not meet these events.
+/// even if they ran before. The probes must not overlap with these events.
 const LEASE_MS: u64 = 35_000;
-/// The longest time of the probes, in milliseconds.
+/// The maximum duration of the probes, in milliseconds.
 const PROBED_WITHIN_MS: u64 = 120_000;
-/// The longest time until the replicas are equal, in milliseconds.
+/// The maximum time until the replicas are equal, in milliseconds.
 const EQUAL_WITHIN_MS: u64 = 10_000;
 /// The time for which a worker counts as silent after a fault that may have cut it off, in
 /// milliseconds.
@@ -61,15 +61,15 @@ pub(crate) fn now_ms() -> u64 {
 /// The result of a run.
 #[derive(Debug)]
 pub struct Report {
-    /// Promises that were broken.
+    /// The invariant violations.
     pub violations: Vec<String>,
     /// Hash of the trace.
     pub hash: u64,
     /// Lines of the trace.
     pub lines: u64,
-    /// Simulated time, milliseconds.
+    /// Simulated time, in milliseconds.
     pub simulated_ms: u64,
-    /// The number of invocations that were sent, and the number that ran and answered.
+    /// The number of invocations that were sent, and the number that ran and responded.
     pub invocations: (usize, usize),
     /// The number of calls to the metadata.
     pub calls: usize,
@@ -79,7 +79,7 @@ pub struct Report {
     pub faults: usize,
 }
 
-/// The run under way.
+/// The run in progress.
 struct World<'a> {
     plan: Arc<Plan>,
     sim: turmoil::Sim<'a>,
@@ -115,14 +115,14 @@ pub fn run(seed: u64, dir: &Path, print: bool) -> std::io::Result<Report> {
     Ok(world.report())
 }
 
-/// Reports a panic in a task as a broken promise. Without this hook the task's runtime would hide
-/// the panic.
+/// Reports a panic in a task as an invariant violation. Without this hook the task's runtime would
+/// hide the panic.
 fn watch_panics(ledger: &Ledger) {
     let ledger = ledger.clone();
     let before = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |info| {
         before(info);
-        // The panic has a lock of its own, as the task that panics may hold the ledger.
+        // The panic has its own lock, as the task that panics may hold the ledger.
         let detail = info.to_string().replace('\n', " ");
         ledger.panicked(&detail);
     }));
@@ -205,7 +205,7 @@ impl World<'_> {
         u64::try_from(self.sim.elapsed().as_millis()).unwrap_or(u64::MAX)
     }
 
-    /// Plays the whole run. A broken promise ends the run early.
+    /// Executes the whole run. An invariant violation ends the run early.
     fn play(&mut self) {
         let ready = |world: &Self| world.control.phase().is_ready;
         if !self.until(READY_WITHIN_MS, ready) {
@@ -279,7 +279,8 @@ impl World<'_> {
         !self.ledger.seen().broken.violations.is_empty()
     }
 
-    /// Reports that the run is late. A run that ended early, at a broken promise, is not late.
+    /// Reports that the run is late. A run that ended early, at an invariant violation, is not
+    /// late.
     fn late(&mut self, what: &str) {
         if self.is_broken() {
             return;
@@ -289,8 +290,8 @@ impl World<'_> {
         invariants::the_healed_cluster_serves::check(&mut self.ledger.seen(), &[detail], now);
     }
 
-    /// Steps until `done`, for at most this time, and returns whether `done` was reached. A broken
-    /// promise ends the steps too.
+    /// Steps until `done`, for at most this time, and returns whether `done` was reached. An
+    /// invariant violation stops the steps too.
     fn until(&mut self, within_ms: u64, done: impl Fn(&Self) -> bool) -> bool {
         let end = self.now() + within_ms;
         while self.now() < end {
@@ -311,7 +312,7 @@ impl World<'_> {
         done(self)
     }
 
-    /// Checks the promises after every step.
+    /// Checks the invariants after every step.
     fn look(&mut self) {
         let now = self.now();
         // The replicas come first, as a crashed controller cannot be checked any more.
@@ -364,13 +365,13 @@ impl World<'_> {
     }
 }
 
-/// Gives a host's life the type that turmoil needs.
+/// Wraps a host's future in the type that turmoil needs.
 async fn lived(life: impl Future<Output = ()>) -> turmoil::Result {
     life.await;
     Ok(())
 }
 
-/// The time after the faults in which an invocation may still have no answer, in milliseconds.
+/// The time after the faults in which an invocation may still have no response, in milliseconds.
 /// Keep-alives need this time to find the connections that a partition broke.
 const SETTLED_MS: u64 = 5_000;
 

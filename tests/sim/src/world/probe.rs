@@ -11,19 +11,19 @@ use crate::history::{Answer, Ask};
 use crate::invariants::{no_permit_is_leaked, the_healed_cluster_serves};
 use crate::plan::{ACCOUNTS, FunctionPlan, Plan};
 
-/// The longest time until the healed cluster serves everything again, in milliseconds.
+/// The maximum time until the healed cluster serves everything again, in milliseconds.
 const SERVE_WITHIN_MS: u64 = 20_000;
-/// The longest time until the sandboxes that are to be kept are ready, in milliseconds.
+/// The maximum time until the provisioned sandboxes are ready, in milliseconds.
 const KEPT_WITHIN_MS: u64 = 10_000;
-/// The longest time until a whole limit is in use, in milliseconds.
+/// The maximum time until a whole limit is in use, in milliseconds.
 const USE_WITHIN_MS: u64 = 15_000;
 const BETWEEN_TRIES: Duration = Duration::from_millis(250);
-/// The number of tries in a row that must all succeed.
+/// The number of consecutive attempts that must all succeed.
 const IN_A_ROW: u32 = 5;
 /// The last limit of a function with a limit that varies.
 const LAST_LIMIT: u64 = 3;
-/// The time after the answer to a lowered limit from which nothing new is admitted above the limit,
-/// in milliseconds.
+/// The time after the response to a lowered limit from which nothing new is admitted above the
+/// limit, in milliseconds.
 const LOWERED_WITHIN_MS: u64 = 2_000;
 /// The highest reserved concurrency of an account's functions that are never invoked: three for
 /// each function.
@@ -167,7 +167,7 @@ async fn invocation_works(
 }
 
 /// Sends more invocations than the limit allows, until the whole limit was in use at one time.
-/// `wanted` has the least and the most concurrent events that are right.
+/// `wanted` has the minimum and maximum correct number of concurrent events.
 async fn use_whole_limit(
     users: &Users,
     function: &FunctionPlan,

@@ -13,12 +13,12 @@ use crate::invariants::{
 use crate::ledger::{Place, Queued};
 use crate::plan::ACCOUNTS;
 
-/// A queue without an order, and one with it.
+/// One unordered queue and one ordered queue.
 const QUEUES: [&str; 2] = ["q", "q.fifo"];
 const GROUPS: [&str; 2] = ["a", "b"];
 /// The mean pause between two messages of a group, in milliseconds.
 const PAUSE_MS: u64 = 300;
-/// The pause before a request without an answer is sent again, in milliseconds.
+/// The delay before a request without a response is resent, in milliseconds.
 const AGAIN_MS: u64 = 250;
 /// The share of messages that a consumer leaves to the others, in percent.
 const LEFT_PERCENT: u64 = 15;
@@ -50,7 +50,7 @@ async fn call(users: &Users, chance: &mut Chance, operation: &str, body: &Value)
     client::queues(&gateway, ACCOUNTS[0], operation, body).await
 }
 
-/// Sends a request until it is answered with success.
+/// Sends a request until it succeeds.
 async fn until_done(users: &Users, chance: &mut Chance, operation: &str, body: &Value) {
     while call(users, chance, operation, body)
         .await

@@ -13,8 +13,8 @@ use crate::invariants::{
 use crate::ledger::Seen;
 
 /// The number of entries between two hashes of a replica's state. A hash is the most expensive part
-/// of a run. Each replica is hashed where it first stops in each stretch of this length. Mostly all
-/// replicas stop at the same entry, and a difference stays until a later hash.
+/// of a run. Each replica is hashed where it first stops in each stretch of this length. Usually
+/// all replicas stop at the same entry, and a difference persists until a later hash.
 const HASHED_EVERY: u64 = 8;
 
 #[derive(Debug, Default)]

@@ -1,5 +1,5 @@
-//! The program in the fake sandboxes: a runtime client that follows the orders in each event, and
-//! reports to the ledger.
+//! The program in the fake sandboxes: a runtime client that follows the instructions in each event,
+//! and reports to the ledger.
 
 use bytes::Bytes;
 use hearth_worker::sandbox::driver::ExitStatus;
@@ -14,16 +14,16 @@ use crate::invariants;
 use crate::ledger::{Ledger, Running};
 use crate::world::now_ms;
 
-/// The order of an event to the function.
+/// What an event instructs the function to do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Then {
-    /// The function answers.
+    /// The function responds.
     Answer,
     /// The function posts an error.
     Fail,
-    /// The function ends its process.
+    /// The function exits its process.
     Crash,
-    /// The function runs into its timeout.
+    /// The function times out.
     Hang,
 }
 
@@ -37,14 +37,14 @@ pub(crate) struct Event {
     pub(crate) then: Then,
 }
 
-/// An answer of the function.
+/// A response of the function.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Answer {
     pub(crate) nonce: u64,
     pub(crate) value: u64,
 }
 
-/// A guard that takes an event out of the ledger, however the sandbox ends.
+/// A guard that removes an event from the ledger, however the sandbox exits.
 struct Inside {
     ledger: Ledger,
     number: u64,
@@ -71,7 +71,7 @@ struct Runtime {
 pub(crate) async fn run(inside: FakeSandbox, worker: String, ledger: Ledger) -> ExitStatus {
     match play(inside, worker, ledger).await {
         Some(status) => status,
-        // The Runtime API is closed, because the worker ends the sandbox.
+        // The Runtime API is closed, because the worker terminates the sandbox.
         None => ExitStatus::Exited(1),
     }
 }
@@ -171,7 +171,7 @@ impl Runtime {
         }
     }
 
-    /// Sends a request, and returns the request id and the body of the answer.
+    /// Sends a request, and returns the request id and the response body.
     async fn call(&mut self, method: &str, path: &str, body: Bytes) -> Option<(String, Bytes)> {
         let request = http::Request::builder()
             .method(method)

@@ -1,5 +1,5 @@
-//! The users that publish versions of a function, move its alias to them, and have sandboxes of the
-//! alias kept.
+//! The users that publish versions of a function, move its alias to them, and provision sandboxes
+//! for the alias.
 
 use std::time::Duration;
 
@@ -12,10 +12,10 @@ use crate::chance::Chance;
 use crate::ledger::qualified;
 use crate::plan::{ALIAS, FunctionPlan};
 
-/// The number of tries to publish a version. After a change, the configuration is in progress for a
-/// while.
+/// The number of attempts to publish a version. After a change, the configuration is in progress
+/// for a while.
 const TRIES: u32 = 20;
-/// The number of sandboxes that are kept at the end.
+/// The number of provisioned sandboxes at the end.
 pub(crate) const LAST_KEPT: u64 = 2;
 
 /// A version that was published.
@@ -43,7 +43,8 @@ impl Users {
     }
 
     /// Publishes versions, and moves the alias to each of them, one after the other. An alias with
-    /// weights keeps a part of the calls on the version before, or gives all calls to the new one.
+    /// weights keeps a part of the calls on the previous version, or gives all calls to the new
+    /// one.
     pub(crate) async fn vary_alias(self, f: FunctionPlan, mut chance: Chance) {
         let mut before = None;
         let path = format!("{}/configuration", client::function_path(f.name));
@@ -63,8 +64,8 @@ impl Users {
         }
     }
 
-    /// Publishes the present configuration, and points the alias to this version and to another
-    /// one. Returns the new version if the change is known to be done.
+    /// Publishes the current configuration, and points the alias to this version and to another
+    /// one. Returns the new version if the change is known to be applied.
     pub(crate) async fn move_alias(
         &self,
         f: &FunctionPlan,
@@ -113,20 +114,20 @@ impl Users {
         None
     }
 
-    /// Changes the number of kept sandboxes of the alias.
+    /// Changes the number of provisioned sandboxes of the alias.
     pub(crate) async fn vary_provisioned(self, f: FunctionPlan, mut chance: Chance) {
         loop {
             pause(chance.between(1_000, 6_000)).await;
             if self.control.phase().is_load_over {
                 return;
             }
-            // One place stays free for clients that invoke the function without the alias.
+            // One slot stays free for clients that invoke the function without the alias.
             let kept = chance.below(3);
             self.keep(&f, kept, &mut chance).await;
         }
     }
 
-    /// Asks for this number of kept sandboxes of the alias.
+    /// Requests this number of provisioned sandboxes for the alias.
     async fn keep(&self, f: &FunctionPlan, kept: u64, chance: &mut Chance) -> bool {
         let path = provisioned_path(f.name);
         let body = json!({ "ProvisionedConcurrentExecutions": kept });
@@ -141,8 +142,8 @@ impl Users {
         status.is_some_and(|status| matches!(status, 202 | 204))
     }
 
-    /// Asks for kept sandboxes until they are ready or the time is over. Returns whether they are
-    /// ready.
+    /// Requests provisioned sandboxes until they are ready or the time is up. Returns whether they
+    /// are ready.
     pub(crate) async fn kept_sandboxes_are_ready(
         &self,
         f: &FunctionPlan,

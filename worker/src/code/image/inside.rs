@@ -1,5 +1,5 @@
-//! Look-ups in an image's tree, as a program inside would do them. Absolute links lead to the
-//! tree's own root, never to the host's.
+//! Path lookups in an image's tree, resolved as a program in the sandbox would resolve them.
+//! Absolute links resolve to the tree's root, never to the host's.
 
 use std::fs::File;
 use std::os::fd::AsFd;
@@ -23,8 +23,8 @@ pub(crate) fn has_directory(root: &Path, path: &str) -> bool {
 }
 
 /// Finds a program as a shell does. A name with a slash is a path, and other names are searched in
-/// `PATH`. `Err` has the text of the problem in Go's words. The kernel decides later whether the
-/// path can be executed.
+/// `PATH`. `Err` has the error message as Go words it. The kernel decides later whether the path
+/// can be executed.
 pub(crate) fn find_program(
     root: &Path,
     program: &str,

@@ -1,11 +1,11 @@
-//! The unpacking of one layer from an untrusted archive. The layer is unpacked as it is: whiteouts
-//! stay files until the layers are put together.
+//! Unpacks one layer from an untrusted archive. The layer is unpacked as it is: whiteouts stay
+//! files until the layers are merged.
 //!
 //! The rules are:
 //! - Nothing is written outside the target, and no link is followed. Links may point anywhere,
 //!   because only the sandbox will follow them.
 //! - Set-user-id bits, owners, extended attributes and device files are dropped.
-//! - The work is limited by the bytes really read and written, and by the number of entries.
+//! - The work is limited by the bytes actually read and written, and by the number of entries.
 //! - The content must match the digest in the image's configuration.
 
 use std::ffi::OsStr;
@@ -27,23 +27,23 @@ use tar::{Archive, Entry, EntryType};
 use super::overlay::{Meaning, meaning};
 use crate::code::paths::PathSet;
 
-/// The longest path of an entry in bytes. With the cache's own path before it, it stays below
+/// The maximum length of an entry path in bytes. Prefixed with the cache path, it stays below
 /// PATH_MAX.
 const PATH_MAX_BYTES: usize = 2_048;
-/// The longest part of a path in bytes, which is every Linux file system's NAME_MAX.
+/// The maximum length of a path component in bytes, which is every Linux file system's NAME_MAX.
 const NAME_MAX_BYTES: usize = 255;
-/// The most directories above an entry. The value is Hearth's own, because trees are walked by
-/// recursion, with a descriptor for each level.
+/// The maximum directory depth of an entry. The limit is Hearth-specific: trees are walked
+/// recursively, with a file descriptor for each level.
 const DEPTH_MAX: usize = 128;
-/// The longest target of a symbolic link in bytes, which is Linux' PATH_MAX.
+/// The maximum length of a symlink target in bytes, which is Linux' PATH_MAX.
 const LINK_TARGET_MAX: usize = 4_096;
-/// The longest header that describes the next entry, in bytes. The value is Hearth's own, and has
-/// room for extended attributes.
+/// The maximum size of an extended header, which describes the next entry, in bytes. The limit is
+/// Hearth-specific and has room for extended attributes.
 const NOTE_MAX_BYTES: u64 = 1 << 20;
-/// The most bytes that are read from an image's plain tars: the files, and the same number of bytes
-/// for headers.
+/// The maximum number of bytes read from an image's uncompressed tars: the files, plus the same
+/// amount again for headers.
 const STREAM_MAX_BYTES: u64 = 2 * IMAGE_MAX_BYTES;
-/// The problem of an entry that has more content than the bytes after its header.
+/// The error message for an entry whose content is larger than the bytes after its header.
 const BAD_SIZE: &str = "has a size that is not supported";
 
 /// The reason why a layer, and with it the image, cannot be used.
@@ -65,7 +65,7 @@ pub enum LayerError {
     Entry {
         /// The entry's name, shortened.
         name: String,
-        /// The broken rule.
+        /// The violated rule.
         rule: &'static str,
     },
     /// The image has too many bytes.
@@ -92,12 +92,12 @@ impl LayerError {
     }
 }
 
-/// The use of resources by all layers of one image that are being unpacked.
+/// The resources used by all layers of one image that are being unpacked.
 #[derive(Debug, Default)]
 pub(super) struct Budget {
     bytes: AtomicU64,
     entries: AtomicU64,
-    /// The bytes read from plain tars, also those that are not written.
+    /// The bytes read from uncompressed tars, including those that are not written.
     read: AtomicU64,
     /// The lock for unpacking one layer at a time.
     pub(super) lock: tokio::sync::Mutex<()>,
@@ -174,11 +174,11 @@ pub(super) fn unpack(
     };
     let mut read = unpacker.unpack(&mut plain);
     if read.is_ok() {
-        // The bytes after the end of the archive belong to its digest too.
+        // The bytes after the end of the archive are part of its digest too.
         let rest = io::copy(&mut plain, &mut io::sink());
         read = rest.map(drop).map_err(archive);
     }
-    // The archive's reader passes on only the text of an error. So the limit is checked here.
+    // The archive reader propagates only the text of an error, so the limit is checked here.
     if budget.is_read_up() {
         return Err(LayerError::TooLarge);
     }
@@ -209,7 +209,7 @@ impl<R: Read> Read for Hashed<'_, R> {
     }
 }
 
-/// The facts that earlier entries give about the next one.
+/// The metadata that earlier entries provide for the next one.
 #[derive(Default)]
 struct Notes {
     path: Option<Vec<u8>>,
@@ -237,7 +237,7 @@ impl Notes {
                 b"path" => self.path = Some(value.to_vec()),
                 b"linkpath" => self.link = Some(value.to_vec()),
                 b"size" => self.size = Some(value.to_vec()),
-                // These keys describe files with holes.
+                // These keys describe sparse files.
                 key if key.starts_with(b"GNU.sparse") => return Err(refuse(name, BAD_SIZE)),
                 _ => {}
             }
@@ -286,7 +286,7 @@ fn refuse(name: &str, rule: &'static str) -> LayerError {
     LayerError::Entry { name, rule }
 }
 
-/// Returns the path below the root. A leading `/` means the root. `..` is refused, although the
+/// Returns the path below the root. A leading `/` means the root. `..` is rejected, even if the
 /// path might stay inside.
 fn clean_path(bytes: &[u8]) -> Result<PathBuf, LayerError> {
     let name = String::from_utf8_lossy(bytes);
@@ -351,8 +351,8 @@ impl Unpacker<'_> {
             String::from_utf8_lossy(&bytes).into_owned(),
             clean_path(&bytes)?,
         );
-        // Some builders give the size twice. For a file beyond 8 GiB only the note is right, and
-        // the file's content would be taken for headers.
+        // Some builders give the size twice. For a file beyond 8 GiB only the extended header is
+        // correct, and the file's content would be mistaken for headers.
         let size = header.entry_size().map_err(archive)?.to_string();
         if notes.size.is_some_and(|noted| noted != size.as_bytes()) {
             return Err(refuse(&name, BAD_SIZE));
@@ -393,7 +393,7 @@ impl Unpacker<'_> {
         move |source| LayerError::Disk { path, source }
     }
 
-    /// Makes the directory and its parents. All of them are real directories afterwards.
+    /// Creates the directory and its parents. All of them are real directories afterwards.
     fn directory(&mut self, name: &str, path: &Path, mode: Option<u32>) -> Result<(), LayerError> {
         if path.as_os_str().is_empty() {
             return Ok(());
@@ -427,8 +427,8 @@ impl Unpacker<'_> {
             .map_or(Ok(()), |parent| self.directory(name, parent, None))
     }
 
-    /// Makes room for an entry that is not a directory. Of several entries with the same name, the
-    /// last one counts.
+    /// Clears the path for an entry that is not a directory. If several entries have the same name,
+    /// the last one wins.
     fn make_room(&mut self, name: &str, path: &Path) -> Result<PathBuf, LayerError> {
         self.parent_of(name, path)?;
         if self.directories.contains(path) {
@@ -469,10 +469,10 @@ impl Unpacker<'_> {
             self.budget.take_bytes(n as u64)?;
             file.write_all(&buffer[..n]).map_err(self.disk(path))?;
         }
-        // Python discards compiled code when the time of its source has changed.
+        // Python discards compiled code when the source's modification time has changed.
         if let Some(modified) = SystemTime::UNIX_EPOCH.checked_add(Duration::from_secs(modified_s))
         {
-            // A time that the file system cannot store is no reason to refuse the image.
+            // A timestamp that the file system cannot store is no reason to reject the image.
             let _ = file.set_times(FileTimes::new().set_modified(modified));
         }
         Ok(())

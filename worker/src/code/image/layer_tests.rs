@@ -1,4 +1,4 @@
-//! Tests of `layer` with layers of image builders and of attackers.
+//! Tests of `layer` with layers from image builders and malicious layers.
 
 use std::io::Cursor;
 use std::os::unix::fs::MetadataExt;
@@ -15,7 +15,7 @@ enum Item<'a> {
     Other(EntryType, &'a str),
 }
 
-/// The names are written to the header unchanged. The library's own functions would refuse them.
+/// The names are written to the header unchanged. The library's own functions would reject them.
 fn header(kind: EntryType, name: &str, mode: u32, size: u64) -> Header {
     let mut header = Header::new_gnu();
     header.as_mut_bytes()[..name.len()].copy_from_slice(name.as_bytes());
@@ -217,7 +217,8 @@ fn long_names_are_read_and_those_too_long_or_too_deep_are_refused() {
     }
 }
 
-/// `setcap` leaves such notes on a program. npm's tar writes them beside every long name.
+/// `setcap` leaves such extended headers on a program. npm's tar writes them beside every long
+/// name.
 #[test]
 fn notes_may_have_line_feeds_and_say_the_size_again() {
     let tar_with = |size: &[u8]| {
@@ -244,7 +245,7 @@ fn notes_may_have_line_feeds_and_say_the_size_again() {
 
 #[test]
 fn layers_over_a_limit_are_refused_before_they_are_unpacked() {
-    // This header of a long name claims, and has, more bytes than any name needs.
+    // This long-name header claims, and has, more bytes than any name needs.
     let mut tar = Builder::new(Vec::new());
     let mut note = header(
         EntryType::GNULongName,

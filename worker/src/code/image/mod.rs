@@ -34,8 +34,8 @@ pub(crate) use inside::{find_program, has_directory};
 use layer::Budget;
 pub use layer::LayerError;
 
-/// The prefix of an image's directory in the cache, before its key. It is no digest, so no archive
-/// can have the same name.
+/// The prefix of an image's directory in the cache, before its key. It is not a digest, so no
+/// archive can have the same name.
 const PREFIX: &str = "image-";
 /// The name of the configuration in an image's directory.
 const FILE: &str = "image.json";
@@ -43,13 +43,14 @@ const FILE: &str = "image.json";
 const ROOT: &str = "root";
 /// The number of layers fetched at a time for one image.
 const LAYERS_AT_A_TIME: usize = 3;
-/// The most new attempts for a layer if another image began the work and had no room for it.
+/// The maximum number of retries for a layer whose unpacking was started by another image that ran
+/// out of budget.
 const OTHERS_MAX: usize = 4;
-/// The number of layers unpacked at a time by the whole worker, each of another image. The work
-/// needs CPU and disk, and each layer may have 70 MB of paths in memory.
+/// The number of layers unpacked at a time by the whole worker, each for a different image. The
+/// work needs CPU and disk, and each layer may have 70 MB of paths in memory.
 pub(super) const UNPACKED_AT_A_TIME: usize = 4;
-/// The number of images put together at a time by the whole worker. They have their own limit,
-/// because layers take far longer.
+/// The number of images assembled at a time by the whole worker. They have their own limit, because
+/// layers take far longer.
 pub(super) const ASSEMBLED_AT_A_TIME: usize = 4;
 
 fn key(domain: &[u8], digest: Digest) -> Digest {
@@ -68,9 +69,9 @@ fn image_key(digest: Digest) -> Digest {
     key(b"hearth image\n", digest)
 }
 
-/// Returns the key of the work for an image or a layer. Besides the name, the work depends on the
-/// registry and on the requested blob. A registry may be slow or have other content, and only its
-/// own images may suffer from that.
+/// Returns the key of the task that fetches an image or a layer. Besides the name, the task depends
+/// on the registry and on the requested blob. A registry may be slow or serve different content,
+/// and that must affect only its own images.
 fn work_key(name: Digest, reference: &Reference, blob: Digest) -> Digest {
     let mut hash = sha2::Sha256::new_with_prefix(b"hearth image work\n");
     hash.update(name.0);
@@ -81,7 +82,7 @@ fn work_key(name: Digest, reference: &Reference, blob: Digest) -> Digest {
     Digest(hash.finalize().into())
 }
 
-/// Returns the architecture of a function's sandboxes, in the words of images.
+/// Returns the architecture of a function's sandboxes, as container images name it.
 fn architecture(config: &FunctionConfig) -> String {
     let first = config
         .architectures
@@ -106,7 +107,7 @@ impl ImageDir {
     }
 }
 
-/// Whether an image had no room for a layer. Such an error does not concern other images.
+/// Whether an image ran out of budget for a layer. Such an error does not apply to other images.
 fn is_limit(error: &CodeError) -> bool {
     let CodeError::Image { source, .. } = error else {
         return false;
@@ -189,7 +190,7 @@ impl CodeStore {
             this.make_layer(reference, layer.clone(), diff_id, Arc::clone(&budget))
         };
         let mut made = self.ensure_with(digest, work, make()).await;
-        // The work may have been begun by a larger image, with other layers that left no room.
+        // The task may have been started by a larger image, whose other layers used up the budget.
         for _ in 0..OTHERS_MAX {
             if budget.is_used_up() || !made.as_ref().is_err_and(|error| is_limit(error)) {
                 break;
@@ -233,7 +234,7 @@ impl CodeStore {
         .await
     }
 
-    /// Unpacks one layer of an image at a time. So a large image leaves some places to others.
+    /// Unpacks one layer of an image at a time, so that a large image leaves some slots for others.
     async fn unpack_serially(
         &self,
         budget: &Budget,
@@ -301,7 +302,7 @@ pub(super) fn key_of(name: &str) -> Option<Digest> {
 }
 
 /// Opens an image that an earlier process left, if it is complete. `find` returns layers by their
-/// keys. An earlier release may have made the image, and its sandboxes needed fewer files in their
+/// keys. An earlier release may have built the image, and its sandboxes needed fewer files in their
 /// root.
 pub(super) fn reopen(
     path: PathBuf,

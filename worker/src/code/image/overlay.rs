@@ -1,8 +1,8 @@
-//! The merge of one layer over the layers below it, by hard links (OCI image specification,
-//! "Applying Changesets"). Whiteouts remove files of the layers below, never of their own layer, so
-//! they are applied first.
+//! Merges one layer over the layers below it, by hard links (OCI image specification, "Applying
+//! Changesets"). Whiteouts remove files of the layers below, never of their own layer, so they are
+//! applied first.
 //!
-//! Layers are never changed, and no entry in them leads outside, because [`super::layer`] made
+//! Layers are never changed, and no entry in them leads outside, because [`super::layer`] created
 //! them. This module follows no link.
 
 use std::collections::HashMap;
@@ -13,7 +13,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-/// The prefix of a whiteout. A file with this prefix removes the rest of its name.
+/// The whiteout prefix. A file with this prefix removes the entry named by the rest of its name.
 pub(super) const WHITEOUT: &str = ".wh.";
 /// The name of an opaque whiteout, which removes the directory's content from the layers below.
 pub(super) const OPAQUE: &str = ".wh..wh..opq";
@@ -29,7 +29,7 @@ pub(super) enum Meaning<'a> {
     Whiteout(&'a OsStr),
     /// Bookkeeping of a storage driver that is no longer in use.
     Ignored,
-    /// A whiteout of nothing, or of the directory itself or its parent.
+    /// A whiteout with an empty name, or for the directory itself or its parent.
     Bad,
 }
 
@@ -55,11 +55,11 @@ fn hard_link(from: &Path, to: &Path) -> io::Result<()> {
     fs::hard_link(from, to)
 }
 
-/// The merge of one layer into the tree.
+/// The state of merging one layer into the tree.
 struct Laying {
     link: fn(&Path, &Path) -> io::Result<()>,
-    /// The copies of files that can get no more hard links, by the file's inode. A layer never
-    /// removes its own files.
+    /// The copies of files that have reached the hard link limit, by the file's inode. A layer
+    /// never removes its own files.
     copies: HashMap<u64, PathBuf>,
 }
 
@@ -109,8 +109,8 @@ impl Laying {
         self.put_file(&entry.path(), target)
     }
 
-    /// Puts a file into the tree. A file can have a limited number of names (65,000 on ext4), and
-    /// one layer may use all of them. The names beyond that limit share one copy.
+    /// Puts a file into the tree. A file can have a limited number of hard links (65,000 on ext4),
+    /// and one layer may use all of them. The hard links beyond that limit share one copy.
     fn put_file(&mut self, from: &Path, target: &Path) -> io::Result<()> {
         if self.try_link(from, target)? {
             return Ok(());
@@ -122,13 +122,13 @@ impl Laying {
             return Ok(());
         }
         fs::copy(from, target)?;
-        // Python discards compiled code when the time of its source has changed.
+        // Python discards compiled code when the source's modification time has changed.
         File::open(target)?.set_modified(meta.modified()?)?;
         self.copies.insert(meta.ino(), target.to_owned());
         Ok(())
     }
 
-    /// Adds one more name to a file. Returns whether that was possible.
+    /// Adds a hard link to a file. Returns whether that was possible.
     fn try_link(&self, from: &Path, target: &Path) -> io::Result<bool> {
         match (self.link)(from, target) {
             Ok(()) => Ok(true),
@@ -233,7 +233,7 @@ mod tests {
         );
     }
 
-    /// Links a file as a file system does that allows five names.
+    /// Links a file like a file system that allows only five hard links.
     fn link_up_to_five(from: &Path, to: &Path) -> io::Result<()> {
         if fs::metadata(from)?.nlink() >= 5 {
             return Err(io::Error::from_raw_os_error(libc::EMLINK));

@@ -9,16 +9,16 @@ use std::path::Path;
 use crate::sandbox::hosts;
 
 /// The directories in which files are mounted or written, each after its parent. A link in their
-/// place would lead out of the tree while it is made. `pool/identity.rs` mounts the identity token
+/// place would lead out of the tree while it is built. `pool/identity.rs` mounts the identity token
 /// in the last one.
 const DIRECTORIES: [&str; 7] = ["proc", "sys", "dev", "tmp", "etc", "run", "run/hearth"];
 
-/// The largest `/etc/hosts` that is completed, in bytes. The value is Hearth's own. A larger file
-/// stays as it is.
+/// The maximum size of an `/etc/hosts` that gets missing names added, in bytes. The limit is
+/// Hearth-specific. A larger file stays as it is.
 const HOSTS_MAX_BYTES: u64 = 64 * 1024;
 
-/// Makes directories in the tree, each after its parent. Any other file with one of these names is
-/// removed.
+/// Creates directories in the tree, each after its parent. Any other file with one of these names
+/// is removed.
 pub(super) fn make_directories(root: &Path, names: &[&str]) -> io::Result<()> {
     for name in names {
         let path = root.join(name);
@@ -63,7 +63,7 @@ fn complete_hosts(etc: &Path) -> io::Result<()> {
         return Ok(());
     }
     own.extend_from_slice(missing.as_bytes());
-    // The layer shares the file itself, so this writes a new one.
+    // The file is shared with the layer, so this writes a new one.
     let new = etc.join(".hosts.hearth");
     super::overlay::remove(&new)?;
     fs::write(&new, own)?;

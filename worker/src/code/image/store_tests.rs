@@ -1,4 +1,4 @@
-//! Tests of images in the code cache: shared files, counted bytes, restarts and refusals.
+//! Tests of images in the code cache: shared files, size accounting, restarts and rejections.
 
 use std::os::unix::fs::MetadataExt;
 use std::sync::atomic::Ordering;
@@ -42,7 +42,7 @@ impl Fixture {
         }
     }
 
-    /// Adds an image with these plain layers to the registry.
+    /// Adds an image with these uncompressed layers to the registry.
     fn push(&mut self, name: &str, layers: &[Vec<u8>]) -> CodeRef {
         let blob = |tar: &Vec<u8>| Layer {
             blob: Descriptor {
@@ -198,13 +198,13 @@ async fn an_image_that_is_too_large_fails_alone() {
         let (store, reference) = (Arc::clone(&store), Arc::clone(&reference));
         store.ensure_layer(reference, layer.clone(), digest(&base), Arc::new(budget))
     };
-    // The first request begins the work that both need.
+    // The first request starts the task that both need.
     let (large, small) = tokio::join!(ensure(Budget::without_room()), ensure(Budget::default()));
     assert_eq!(large.unwrap_err().reason_code(), ("InvalidImage", true));
     assert!(small.unwrap().path.join("base").is_file());
 }
 
-/// The places are closed for good. So a step that needs a place fails.
+/// The semaphores are closed permanently, so a step that needs a slot fails.
 #[tokio::test]
 async fn images_are_fetched_without_a_place_and_unpacked_with_one() {
     let mut fixture = Fixture::new();

@@ -1,4 +1,5 @@
-//! The ways in which a sandbox ends: by a deadline, by itself, by a failed start, or by a stop.
+//! The ways in which a sandbox terminates: on a deadline, by exiting, on a failed start, or by
+//! being stopped.
 
 use std::sync::Arc;
 
@@ -14,19 +15,20 @@ use crate::runtimes::Pack;
 use crate::sandbox::driver::{ExitReport, ExitStatus};
 
 impl Sandbox {
-    /// Sets the time after which the sandbox begins no invocation, because its credentials expire.
+    /// Sets the time after which the sandbox starts no more invocations, because its credentials
+    /// expire.
     pub(crate) fn retire_at(&self, at: MonotonicMs) {
         // A sandbox is launched only once, so the value is not set yet.
         let _ = self.launched.retires_at.set(at);
     }
 
     /// Sets the runtime pack of the sandbox. Some time after the pack was replaced, the sandbox
-    /// begins no more invocations.
+    /// starts no more invocations.
     pub(crate) fn on_made_of(&self, pack: &Arc<Pack>) {
         let _ = self.launched.pack.set(Arc::clone(pack));
     }
 
-    /// Whether the sandbox must begin no more invocations.
+    /// Whether the sandbox must start no more invocations.
     pub(crate) fn is_retired(&self, now: MonotonicMs) -> bool {
         let pack = self.launched.pack.get();
         self.launched.retires_at.get().is_some_and(|at| *at <= now)
@@ -62,7 +64,7 @@ impl Sandbox {
         if life.finishing.on_alarm(is_waited_for, now)
             && let Some(mut invocation) = life.requests.pending.take()
         {
-            // The runtime still works. It counts as busy until it asks for its next event.
+            // The runtime is still working. It counts as busy until it requests its next event.
             life.requests.at_work = invocation.permit.take();
             todo.refused = Some((invocation, refused::Reason::NoSandbox));
         }
@@ -97,7 +99,7 @@ impl Sandbox {
         self.perform(todo);
     }
 
-    /// Notes that every process has ended. If the init phase failed, only the pool refers to the
+    /// Records that every process has exited. If the init phase failed, only the pool refers to the
     /// sandbox after this call.
     pub(crate) fn on_exited(&self, report: ExitReport) {
         let now = self.clock.monotonic_us();
@@ -112,7 +114,7 @@ impl Sandbox {
         self.log.flush();
     }
 
-    /// Notes that the runtime has ended. The other processes have ended too, or will soon.
+    /// Records that the runtime has exited. The other processes have exited too, or will soon.
     pub(super) fn exited(&self, life: &mut Life, status: ExitStatus, now: u64) -> Todo {
         let mut todo = Todo::default();
         life.start_slot = None;
@@ -149,7 +151,7 @@ impl Sandbox {
         todo
     }
 
-    /// Notes that the sandbox could not be made, by a fault of the platform.
+    /// Records that the sandbox could not be created because of a platform failure.
     pub(crate) fn on_start_failed(&self) {
         let report = ExitReport {
             status: ExitStatus::Signaled(libc::SIGKILL),
@@ -159,7 +161,7 @@ impl Sandbox {
     }
 
     /// Stops the sandbox because it was evicted, its version was deleted, or the worker stops. Its
-    /// running invocation gets an answer.
+    /// running invocation gets a response.
     pub(crate) fn stop(&self) {
         let mut life = self.life();
         let reason = if life.state == State::InitFailed {
@@ -186,8 +188,8 @@ impl Sandbox {
             .map(|c| (c, Ending::Fault(Fault::Stopped)));
         todo.over = take_post(&mut life, Fault::Stopped.end_status());
         todo.permit = life.requests.at_work.take();
-        // The memory is released at once. The evicting start needs it now, and the shutdown phase
-        // of extensions is short.
+        // The memory is released immediately. The evicting start needs it now, and the shutdown
+        // phase of extensions is short.
         life.memory = None;
         drop(life);
         self.perform(todo);

@@ -1,5 +1,5 @@
-//! The extensions of a sandbox. `crate::rules::extensions` has the rules for their calls and ends.
-//! This module sends events to the extensions that wait. The end of the sandbox is in
+//! The extensions of a sandbox. `crate::rules::extensions` has the rules for their calls and exits.
+//! This module sends events to the extensions that wait. Sandbox shutdown is in
 //! [`super::shutdown`], and the HTTP side in [`crate::runtime_api`].
 
 use serde::Serialize;
@@ -18,7 +18,7 @@ use crate::runtime_api::fault::{errno_text, signal_text};
 use crate::sandbox::driver::{ExitStatus, Process, ProcessEvent};
 use crate::telemetry::Hub;
 
-/// The answer to an extension's `GET /event/next`, as JSON.
+/// The response to an extension's `GET /event/next`, as JSON.
 #[derive(Debug)]
 pub(crate) struct EventJson(pub(crate) Vec<u8>);
 
@@ -30,31 +30,31 @@ pub(super) struct Attached {
     waiting: Vec<Option<oneshot::Sender<EventJson>>>,
     pub(super) shutdown: Option<Shutdown>,
     pub(super) is_runtime_alive: bool,
-    /// Whether the runtime has asked for its first event and telemetry has the record.
+    /// Whether the runtime has requested its first event and telemetry has the record.
     is_runtime_done: bool,
-    /// The invocation that is answered but not ended.
+    /// The invocation that has its response but has not completed.
     pub(super) post: Option<Box<Post>>,
 }
 
-/// An invocation between the runtime's answer and the last extension's next request.
+/// An invocation between the runtime's response and the last extension's next request.
 #[derive(Debug)]
 pub(crate) struct Post {
     pub(crate) request_id: String,
     pub(crate) trace_id: String,
     pub(crate) taken_us: u64,
     pub(crate) answered_us: u64,
-    /// The time at which the runtime asked for its next event.
+    /// The time at which the runtime requested its next event.
     pub(crate) runtime_done_us: Option<u64>,
     pub(crate) produced_bytes: u64,
     pub(crate) status: EndStatus,
-    /// The answer, if the caller wants the log. The log ends with the REPORT line, which comes
-    /// last.
+    /// The held response, if the caller wants the log. The log ends with the REPORT line, which
+    /// comes last.
     pub(in crate::pool) held: Option<(Current, Posted)>,
     /// The permit that the invocation uses as long as this value exists.
     pub(in crate::pool) permit: Option<HeldPermit>,
 }
 
-/// A request to register.
+/// An extension's registration request.
 #[derive(Debug)]
 pub(crate) struct Registering<'a> {
     pub(crate) name: &'a str,
@@ -63,7 +63,7 @@ pub(crate) struct Registering<'a> {
     pub(crate) identifier: String,
 }
 
-/// The reason why a subscription is refused.
+/// The reason why a subscription is rejected.
 #[derive(Debug)]
 pub(crate) enum NotTaken {
     Unknown,
@@ -92,7 +92,7 @@ pub(super) fn event_json(event: &impl Serialize) -> EventJson {
     EventJson(serde_json::to_vec(event).expect("plain structs serialise"))
 }
 
-/// Takes the answered invocation when it ends without its extensions' next requests.
+/// Takes the post-response invocation when it completes without its extensions' next requests.
 pub(super) fn take_post(
     life: &mut Life,
     status: EndStatus,
@@ -127,8 +127,8 @@ impl Attached {
 }
 
 impl Sandbox {
-    /// Notes that the extensions' processes run. `names` has names and identifiers, in the order of
-    /// the starts.
+    /// Records that the extensions' processes are running. `names` has names and identifiers, in
+    /// start order.
     pub(crate) fn on_extensions_started(&self, names: impl IntoIterator<Item = (String, String)>) {
         let mut life = self.life();
         life.ext = Some(Box::new(Attached::new(Extensions::external(names), false)));
@@ -261,12 +261,12 @@ impl Sandbox {
                 let types = types.join(", ");
                 format!("TELEMETRY\tName: {name}\tState: Subscribed\tTypes: [{types}]\n")
             });
-            // The sandbox's task begins to deliver.
+            // The sandbox's task starts delivering.
             self.wake.notify_one();
         }
     }
 
-    /// Notes that the runtime waits for an event. Returns whether all extensions do too.
+    /// Records that the runtime waits for an event. Returns whether all extensions do too.
     pub(super) fn on_runtime_ready(&self, life: &mut Life, now: u64) -> bool {
         let facts = self.init_facts(life);
         let is_init = life.state == State::Starting;
@@ -310,7 +310,8 @@ impl Sandbox {
         }
     }
 
-    /// Notes that the runtime has answered. The invocation ends when its extensions are done.
+    /// Records that the runtime has responded. The invocation completes when its extensions are
+    /// done.
     pub(super) fn on_answered(
         life: &mut Life,
         mut current: Current,
@@ -352,7 +353,7 @@ impl Sandbox {
         }
     }
 
-    /// Reports the result of the init phase to the log and to telemetry. Subscriptions are refused
+    /// Reports the result of the init phase to the log and to telemetry. Subscriptions are rejected
     /// from now on.
     pub(super) fn report_init_over(
         &self,
@@ -467,7 +468,7 @@ impl Sandbox {
         self.perform(todo);
     }
 
-    /// Ends the sandbox because an extension failed.
+    /// Terminates the sandbox because an extension failed.
     fn fail(&self, life: &mut Life, failure: Failure, text: String, now: u64) -> Todo {
         let fault = Fault::Extension { failure, text };
         let mut todo = Todo::default();
@@ -491,7 +492,7 @@ impl Sandbox {
                     .map(|c| (c, Ending::Fault(fault)));
                 todo.pool.remove = true;
             }
-            // The sandbox is ending already.
+            // The sandbox is already terminating.
             State::Launching
             | State::InitFailed
             | State::TimedOut

@@ -1,21 +1,21 @@
-//! The time between a runtime's answer and its request for the next event.
+//! The time between a runtime's response and its request for the next event.
 //!
-//! Most runtimes do nothing in this time, so the pool offers the sandbox from the answer on. But a
-//! runtime that writes data back or cleans up first would delay an invocation while other sandboxes
-//! are idle.
+//! Most runtimes do nothing in this time, so the pool offers the sandbox as soon as it responds.
+//! But a runtime that writes data back or cleans up first would delay an invocation while other
+//! sandboxes are idle.
 //!
 //! The module is pure. Its owner holds the sandbox's lock around all calls.
 
-/// The time after an answer in which a runtime normally asks for its next event. A runtime that
-/// needs longer has work of its own. The value is Hearth's own, and equals a period of the CPU
-/// quota. The quota may stop a small function for most of this period.
+/// The time after a response in which a runtime normally requests its next event. A runtime that
+/// needs longer has work of its own. The value is Hearth-specific, and equals a period of the CPU
+/// quota. The quota may throttle a small function for most of this period.
 const PROMPT_US: u64 = 100_000;
 
-/// The state of a runtime between its answer and its next request.
+/// The state of a runtime between its response and its next request.
 #[derive(Debug, Default)]
 pub(super) struct Finishing {
     answered_us: u64,
-    /// Whether the runtime needed long the last time.
+    /// Whether the runtime was slow the last time.
     is_slow: bool,
     /// The time at which the sandbox's task checks the waiting invocation.
     pub(super) look_us: Option<u64>,
@@ -27,20 +27,20 @@ impl Finishing {
         self.answered_us.saturating_add(PROMPT_US)
     }
 
-    /// Notes the runtime's answer. Returns whether the runtime is expected to work for longer.
+    /// Records the runtime's response. Returns whether the runtime is expected to work for longer.
     pub(super) fn on_answered(&mut self, now_us: u64) -> bool {
         self.answered_us = now_us;
         self.is_slow
     }
 
-    /// Notes that the runtime asks for its next event.
+    /// Records that the runtime requests its next event.
     pub(super) fn on_next(&mut self, now_us: u64) {
         self.is_slow = now_us >= self.late_us();
     }
 
-    /// Notes that an invocation waits for the runtime. Returns whether the sandbox's task must be
+    /// Records that an invocation waits for the runtime. Returns whether the sandbox's task must be
     /// notified. This is not necessary each time, because a busy sandbox has a waiting invocation
-    /// again and again.
+    /// repeatedly.
     pub(super) fn on_waited_for(&mut self) -> bool {
         if self.look_us.is_some() {
             return false;

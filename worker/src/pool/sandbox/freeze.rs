@@ -1,6 +1,6 @@
-//! The time at which an idle sandbox is frozen.
+//! Decides when an idle sandbox is frozen.
 //!
-//! AWS freezes a sandbox as soon as the runtime asks for the next event, so that nothing runs
+//! AWS freezes a sandbox as soon as the runtime requests the next event, so that nothing runs
 //! between invocations. Hearth does it a moment later. Otherwise a sandbox that is always busy
 //! would pay for a freeze and a thaw with each event.
 //!
@@ -31,7 +31,7 @@ enum Look {
     Freeze,
     /// The sandbox served an invocation in the meantime. It must be checked again at this time.
     Again(u64),
-    /// The sandbox is busy or has ended.
+    /// The sandbox is busy or has exited.
     Nothing,
 }
 
@@ -43,8 +43,8 @@ impl FreezeTimer {
         }
     }
 
-    /// Notes that the sandbox is idle. Returns the time of its check, if the sandbox is not on the
-    /// list yet.
+    /// Records that the sandbox is idle. Returns the time of its check, if the sandbox is not on
+    /// the list yet.
     fn on_idle(&mut self, now_us: u64) -> Option<u64> {
         let at_us = now_us.saturating_add(self.after_us);
         self.at_us = Some(at_us);
@@ -52,7 +52,7 @@ impl FreezeTimer {
         (!is_listed).then_some(at_us)
     }
 
-    /// Notes that the sandbox gets an event or ends. Returns whether it must be thawed.
+    /// Records that the sandbox gets an event or terminates. Returns whether it must be thawed.
     fn on_busy(&mut self) -> bool {
         self.at_us = None;
         std::mem::take(&mut self.is_frozen)
@@ -79,7 +79,7 @@ impl Sandbox {
     }
 
     /// Handles the sandbox's check: freezes it, or returns the time of the next check. A sandbox
-    /// that cannot be frozen goes on running.
+    /// that cannot be frozen keeps running.
     pub(in crate::pool) fn freeze_or_wait(&self) -> Option<u64> {
         let now_us = self.clock.monotonic_us();
         let mut life = self.life();
@@ -102,7 +102,7 @@ impl Sandbox {
     }
 
     /// Thaws the sandbox before it gets an event. Returns false when it stays frozen. It is then
-    /// useless.
+    /// unusable.
     pub(super) fn thaw(&self, life: &mut Life) -> bool {
         if !life.freeze.on_busy() {
             return true;

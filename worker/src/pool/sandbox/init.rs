@@ -1,4 +1,4 @@
-//! The failure of an init phase, and the way of its error to an invocation.
+//! Init phase failures, and how their error reaches an invocation.
 
 use hearth_core::limits::PROVISIONED_INIT_TIMEOUT_MS;
 use tracing::Span;
@@ -11,7 +11,7 @@ use crate::rules::sandbox::{Event, Outcome as Step};
 use crate::rules::telemetry::event::{InitFacts, Record};
 
 impl Sandbox {
-    /// Whether the sandbox has its first invocation before it runs.
+    /// Whether the sandbox is assigned its first invocation before it runs.
     pub(in crate::pool) fn is_taken(&self) -> bool {
         self.life().requests.pending.is_some()
     }
@@ -23,7 +23,7 @@ impl Sandbox {
     }
 
     /// Releases the start slot, so that other sandboxes can start. An init phase that takes this
-    /// long waits rather than computes.
+    /// long is waiting rather than computing.
     pub(crate) fn release_start_slot(&self) {
         if self.life().start_slot.take().is_some() {
             self.pool.on_start_slot_free();
@@ -40,7 +40,7 @@ impl Sandbox {
             .map_err(|_| Refusal::InvalidState)?;
         life.state = step.next;
         if step.outcome != Step::KeepInitError {
-            // This is a last message from a sandbox that is ending.
+            // This is a last message from a sandbox that is terminating.
             return Ok(());
         }
         life.times.deadline_us = Some(now + INIT_ERROR_GRACE_US);
@@ -51,9 +51,9 @@ impl Sandbox {
         Ok(())
     }
 
-    /// Ends a failed init phase. If the phase ran within an invocation, that invocation gets the
-    /// error. Otherwise the next invocation runs the phase again, as AWS does, because the cause
-    /// may have been temporary.
+    /// Completes a failed init phase. If the phase ran within an invocation, that invocation gets
+    /// the error. Otherwise the next invocation runs the phase again, as AWS does, because the
+    /// cause may have been temporary.
     pub(super) fn init_failed(life: &mut Life, fault: Fault, now: u64, sandbox: &Self) -> Todo {
         life.start_slot = None;
         life.init_span = Span::none();

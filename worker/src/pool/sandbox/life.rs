@@ -1,4 +1,4 @@
-//! The part of a sandbox that changes. The sandbox's lock protects it.
+//! The mutable state of a sandbox, protected by the sandbox's lock.
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ use crate::pool::launch::StartSlot;
 use crate::pool::memory::MemoryHold;
 use crate::rules::sandbox::State;
 
-/// The life of a sandbox.
+/// The mutable state of a sandbox.
 #[derive(Debug)]
 pub(crate) struct Life {
     pub(super) state: State,
@@ -48,17 +48,17 @@ pub(super) struct Requests {
     /// first event too. It returns to the queue if the init phase fails.
     pub(super) early: Option<Invocation>,
     pub(super) current: Option<Current>,
-    /// The request id of the last answered invocation.
+    /// The request id of the last invocation with a response.
     pub(super) answered: String,
     /// The token of the last response in streaming mode.
     pub(super) stream: Option<CancellationToken>,
-    /// The permit of an invocation that was answered while its function or its runtime still works.
-    /// It can also be from an invocation that would have had to wait for that work. It is held
-    /// until the runtime asks for its next event.
+    /// The permit of an invocation whose response was sent while its function or runtime is still
+    /// working. It can also be from an invocation that would have had to wait for that work. It is
+    /// held until the runtime requests its next event.
     pub(super) at_work: Option<HeldPermit>,
 }
 
-/// The times of a sandbox, in microseconds of the worker's clock.
+/// The timestamps of a sandbox, in microseconds of the worker's clock.
 #[derive(Debug, Default)]
 pub(crate) struct Times {
     pub(super) deadline_us: Option<u64>,
@@ -67,7 +67,7 @@ pub(crate) struct Times {
     /// The time of the next deadline check.
     pub(super) armed_us: Option<u64>,
     pub(super) started_us: u64,
-    /// The length of the init phase, until the first REPORT line has it.
+    /// The duration of the init phase, until the first REPORT line reports it.
     pub(crate) init_us: Option<u64>,
 }
 
@@ -99,7 +99,7 @@ impl Life {
         }
     }
 
-    /// Returns the invocation that gets the first event, now that the runtime asks for one.
+    /// Returns the invocation that gets the first event, now that the runtime requests one.
     pub(super) fn take_first(&mut self) -> Option<Invocation> {
         let requests = &mut self.requests;
         requests.pending.take().or_else(|| requests.early.take())

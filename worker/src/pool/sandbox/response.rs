@@ -1,5 +1,5 @@
-//! The arrival of an answer: whether it is expected, and whether it is kept or passed on in parts.
-//! The consequences are in [`super`].
+//! Handles an arriving response: whether it is expected, and whether it is buffered or streamed in
+//! parts. The resulting state changes are in [`super`].
 
 use std::sync::Arc;
 
@@ -12,11 +12,11 @@ use crate::invoke::parts::Parts;
 use crate::pool::invocation::Delivery;
 use crate::rules::sandbox::State;
 
-/// The right to keep the body of an answer. The body uses the worker's memory and not the
-/// function's, so a sandbox keeps one at a time.
+/// The permit to buffer a response body. The body uses the worker's memory and not the function's,
+/// so a sandbox buffers one at a time.
 pub(crate) type BodyHold = OwnedSemaphorePermit;
 
-/// The reason why the Runtime API refuses a request.
+/// The reason why the Runtime API rejects a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Refusal {
     /// The state table does not allow the request.
@@ -25,16 +25,16 @@ pub(crate) enum Refusal {
     InvalidRequestId,
 }
 
-/// The runtime's answer to an invocation.
+/// The runtime's result for an invocation.
 #[derive(Debug)]
 pub(crate) enum Posted {
-    /// An answer to `/response`.
+    /// A post to `/response`.
     Response(Bytes),
-    /// An answer to `/response` that was passed on in parts, with its number of bytes.
+    /// A post to `/response` that was forwarded in parts, with its size in bytes.
     Streamed(usize),
-    /// An answer to `/error`. The payload is the function's error document.
+    /// A post to `/error`. The payload is the function's error document.
     Error(Bytes),
-    /// An answer to `/response` above this limit of bytes.
+    /// A post to `/response` that exceeds this limit in bytes.
     TooLarge(usize),
 }
 
@@ -45,7 +45,7 @@ impl Life {
         stream.is_some_and(|stream| !stream.is_cancelled())
     }
 
-    /// Returns the reason to refuse an answer that is not for the current invocation.
+    /// Returns the reason to reject a response that is not for the current invocation.
     pub(super) fn not_awaited(&self, request_id: &str) -> Refusal {
         if self.state == State::Finishing && self.requests.answered == request_id {
             Refusal::InvalidState
@@ -56,11 +56,12 @@ impl Life {
 }
 
 impl Sandbox {
-    /// Returns the current event again, for a runtime that asks twice before it answers. Shell
-    /// scripts do this, first for the event's headers and then for its body, and AWS supports it.
+    /// Returns the current event again, for a runtime that requests it twice before responding.
+    /// Shell scripts do this, first for the event's headers and then for its body, and AWS supports
+    /// it.
     ///
-    /// Returns `None` while an answer is arriving. The same applies to a runtime that streams,
-    /// because it may ask for the next event before its answer is read.
+    /// Returns `None` while a response is arriving. The same applies to a runtime that streams,
+    /// because it may request the next event before its response is read.
     pub(super) fn event_again(&self, life: &Life, now_us: u64) -> Option<Delivery> {
         let is_answering = life.requests.stream.is_some() || life.body.available_permits() == 0;
         let current = life.requests.current.as_ref().filter(|_| !is_answering)?;
@@ -80,7 +81,7 @@ impl Sandbox {
         }
     }
 
-    /// Begins a response in streaming mode for the current invocation. The response ends when the
+    /// Starts a response in streaming mode for the current invocation. The response ends when the
     /// guard is dropped. Also returns the channel for its parts, if the caller accepts parts.
     pub(crate) fn begin_stream(
         &self,
@@ -99,14 +100,14 @@ impl Sandbox {
     }
 
     /// Returns a token that is cancelled when the streamed response has ended. AWS's client for
-    /// Node.js asks for the next event once it has written the end of a response. The worker may
+    /// Node.js requests the next event once it has written the end of a response. The worker may
     /// not have read that end by then.
     pub(crate) fn stream(&self) -> Option<CancellationToken> {
         self.life().requests.stream.clone()
     }
 
-    /// Begins an answer for the current invocation that will be kept. Returns the semaphore with
-    /// the right to keep it.
+    /// Starts a buffered response for the current invocation. Returns the semaphore with the permit
+    /// to buffer it.
     pub(crate) fn begin_body(&self, request_id: &str) -> Result<Arc<Semaphore>, Refusal> {
         self.check_current(request_id)?;
         Ok(Arc::clone(&self.life().body))

@@ -1,5 +1,5 @@
-//! The end of a running sandbox. It ends at once, or in the steps of its extensions' shutdown
-//! phase. `crate::rules::extensions::shutdown` decides the steps.
+//! Shutdown of a running sandbox. It terminates immediately, or in the steps of its extensions'
+//! shutdown phase. `crate::rules::extensions::shutdown` decides the steps.
 
 use serde::Serialize;
 use tracing::warn;
@@ -8,7 +8,7 @@ use super::extensions::{EventJson, event_json};
 use super::{Life, Sandbox};
 use crate::rules::extensions::shutdown::{Reason, Shutdown, Step};
 
-/// The smallest quota of a sandbox in its shutdown phase, in thousandths of a CPU.
+/// The minimum quota of a sandbox in its shutdown phase, in thousandths of a CPU.
 const QUOTA_MILLIS: u32 = 1_000;
 
 #[derive(Serialize)]
@@ -20,7 +20,7 @@ struct ShutdownEvent {
 }
 
 impl Sandbox {
-    /// Ends the sandbox. With extensions, this starts their shutdown phase.
+    /// Terminates the sandbox. With extensions, this starts their shutdown phase.
     pub(super) fn end(&self, reason: Reason) {
         let Some(control) = self.launched.control.get() else {
             return;
@@ -35,8 +35,8 @@ impl Sandbox {
         if ext.shutdown.is_some() {
             return;
         }
-        // With the quota of a small function, a handler of SIGTERM would not finish in time. The
-        // share stays that of the function, so its neighbours lose nothing.
+        // With the quota of a small function, a SIGTERM handler would not finish in time. The share
+        // stays that of the function, so its neighbours lose nothing.
         let share_millis = self.pool.cpu_millis();
         if let Err(error) = control.set_cpu(share_millis, share_millis.max(QUOTA_MILLIS)) {
             warn!(sandbox = self.id.0, %error, "the cpu quota cannot be set");
@@ -51,7 +51,7 @@ impl Sandbox {
         self.take_step(&mut life, step);
     }
 
-    /// Does the next step of the shutdown phase if its time has come.
+    /// Runs the next step of the shutdown phase if it is due.
     pub(super) fn shut_down_if_due(&self, life: &mut Life, now: u64) {
         let (Some(control), Some(ext)) = (self.launched.control.get(), &mut life.ext) else {
             return;
@@ -77,7 +77,7 @@ impl Sandbox {
             }
             Step::TellExtensions => {
                 if let Some(processes) = self.launched.processes.get() {
-                    // A sandbox that has ended needs no kill.
+                    // A sandbox that has exited needs no kill.
                     let _ = processes.kill_runtime();
                 }
                 for place in ext.rules.on_shutdown() {
@@ -97,7 +97,7 @@ impl Sandbox {
             }
             Step::KillAll => control.kill(),
         }
-        // The next step has its own time.
+        // The next step has its own deadline.
         self.wake.notify_one();
     }
 

@@ -1,6 +1,6 @@
 //! The extensions of one sandbox: their registration, their states and the events that they get.
 //! The module is pure: identifiers and times are arguments, and the owner keeps the requests that
-//! wait for an answer. The end of a sandbox with extensions is in [`shutdown`].
+//! wait for a response. The shutdown of a sandbox with extensions is in [`shutdown`].
 //!
 //! ```text
 //!  Started --register--> Registered --next--> Ready --INVOKE, SHUTDOWN--> Running
@@ -11,7 +11,7 @@
 //!  LaunchError            +-> ExitError          the process ends: from anywhere to Exited
 //! ```
 //!
-//! Names of states, types and texts of errors are those of AWS's own runtime interface, since
+//! State names, error types and error messages are those of AWS's own runtime interface, since
 //! programs print and parse them.
 
 pub(crate) mod shutdown;
@@ -22,10 +22,11 @@ use std::fmt;
 /// API).
 pub(crate) const EXTENSIONS_MAX: usize = 10;
 
-/// The longest name of an extension, bytes. Ours: the limit of a file's name.
+/// The maximum length of an extension name, in bytes. The limit is Hearth-specific and equals the
+/// file name limit.
 const NAME_MAX_BYTES: usize = 255;
 
-/// The place where an extension runs.
+/// Where an extension runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
     /// A process of its own, started from `/opt/extensions`.
@@ -49,7 +50,7 @@ pub(crate) enum State {
     InitError,
     /// The extension reported that it will exit.
     ExitError,
-    /// The extension's process has ended.
+    /// The extension's process has exited.
     Exited,
     /// The extension's program could not be executed.
     LaunchError,
@@ -68,7 +69,7 @@ pub(crate) struct Extension {
     pub(crate) name: String,
     /// The UUID that the extension sends with each request.
     pub(crate) identifier: String,
-    /// The place where the extension runs.
+    /// Where the extension runs.
     pub(crate) kind: Kind,
     /// The extension's state.
     pub(crate) state: State,
@@ -78,7 +79,7 @@ pub(crate) struct Extension {
     pub(crate) shutdown: bool,
     /// The type of the error that the extension posted.
     pub(crate) error_type: Option<String>,
-    /// Whether the extension has had its SHUTDOWN event.
+    /// Whether the extension has received its SHUTDOWN event.
     is_notified: bool,
 }
 
@@ -112,23 +113,25 @@ impl Extension {
     }
 }
 
-/// The time when the permit of an invocation is given back.
+/// When an invocation's permit is released.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum PermitBack {
-    /// The permit is given back with the runtime's answer.
+    /// The permit is released with the runtime's response.
     WithAnswer,
-    /// The permit is given back when the runtime and every extension wait for the next event, or
-    /// will never ask for one.
+    /// The permit is released when the runtime and every extension wait for the next event, or will
+    /// never request one.
     WhenReady,
 }
 
-/// Returns the time when an invocation's permit is given back. AWS counts an environment as in use
-/// until the runtime and all extensions have signalled completion by asking for their next event.
-/// Without extensions, the runtime's answer is enough. The next invocation then waits in the same
-/// sandbox for the runtime's request, so no more invocations are at work than the limit allows.
-/// This is different if the runtime `goes_on`, as the next invocation would wait for that. After a
-/// response in streaming mode the function may go on for long. A runtime that did so last time is
-/// expected to do so again.
+/// Returns when an invocation's permit is released. AWS counts an environment as in use until the
+/// runtime and all extensions have signalled completion by requesting their next event.
+///
+/// Without extensions, the runtime's response is enough. The next invocation then waits in the same
+/// sandbox for the runtime's request, so no more invocations run than the limit allows.
+///
+/// This does not hold if the runtime keeps working (`goes_on`), as the next invocation would wait
+/// for that. After a streamed response the function may continue for a long time. A runtime that
+/// did so last time is expected to do so again.
 pub(crate) fn permit_back(extensions: Option<&Extensions>, goes_on: bool) -> PermitBack {
     match extensions {
         None if !goes_on => PermitBack::WithAnswer,
@@ -136,7 +139,7 @@ pub(crate) fn permit_back(extensions: Option<&Extensions>, goes_on: bool) -> Per
     }
 }
 
-/// The reasons to refuse an extension's request, with 403 and AWS's type and text.
+/// The reasons to reject an extension's request, with 403 and AWS's error type and message.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Refusal {
     /// The name is empty or too long.
@@ -147,7 +150,7 @@ pub(crate) enum Refusal {
     InvalidEventType {
         /// The event in the request.
         event: String,
-        /// AWS's word for the fault.
+        /// AWS's term for the problem.
         why: &'static str,
     },
     /// The init phase is over.
@@ -167,7 +170,7 @@ pub(crate) enum Refusal {
         "State transition from {from} to {to} failed for extension {who}. Error: State transition is not allowed"
     )]
     InvalidState {
-        /// The present state, which does not change.
+        /// The current state, which does not change.
         from: State,
         /// The state that the request asks for.
         to: State,
@@ -177,7 +180,7 @@ pub(crate) enum Refusal {
 }
 
 impl Refusal {
-    /// Returns AWS's type of the error.
+    /// Returns AWS's error type.
     pub(crate) fn error_type(&self) -> &'static str {
         match self {
             Self::InvalidName => "Extension.InvalidExtensionName",
@@ -190,7 +193,7 @@ impl Refusal {
     }
 }
 
-/// The way in which an extension ended its sandbox.
+/// How an extension caused its sandbox to terminate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Failure {
     /// The extension exited, or was killed, without a report.
@@ -204,7 +207,7 @@ pub(crate) enum Failure {
 }
 
 impl Failure {
-    /// Returns AWS's name of the failure.
+    /// Returns AWS's name for the failure.
     pub(crate) fn error_type(self) -> &'static str {
         match self {
             Self::Crash => "Extension.Crash",
@@ -219,7 +222,7 @@ impl Failure {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Extensions {
     list: Vec<Extension>,
-    /// Whether the runtime has asked for an event once. After that no extension can register any
+    /// Whether the runtime has requested an event once. After that no extension can register any
     /// more.
     is_closed: bool,
     /// Whether the runtime waits for an event.
@@ -227,8 +230,8 @@ pub(crate) struct Extensions {
 }
 
 impl Extensions {
-    /// Makes the list of the extensions with a process of their own: names and identifiers. They
-    /// start with the sandbox.
+    /// Creates the list of external extensions from their names and identifiers. They start with
+    /// the sandbox.
     pub(crate) fn external(names: impl IntoIterator<Item = (String, String)>) -> Self {
         let external = |(name, identifier)| Extension::new(name, identifier, Kind::External);
         Self {
@@ -237,12 +240,12 @@ impl Extensions {
         }
     }
 
-    /// Returns all extensions. Their places never change.
+    /// Returns all extensions. Their indexes never change.
     pub(crate) fn list(&self) -> &[Extension] {
         &self.list
     }
 
-    /// Handles `POST /register`, and returns the extension's place. `identifier` is for a new
+    /// Handles `POST /register`, and returns the extension's index. `identifier` is for a new
     /// internal extension.
     pub(crate) fn register(
         &mut self,
@@ -299,7 +302,7 @@ impl Extensions {
             .all(|extension| extension.state != State::Started)
     }
 
-    /// Returns the place of the extension with this identifier.
+    /// Returns the index of the extension with this identifier.
     pub(crate) fn find(&self, identifier: &str) -> Result<usize, Refusal> {
         let place = self
             .list
@@ -363,7 +366,7 @@ impl Extensions {
         Ok(())
     }
 
-    /// Notes that the runtime asked for an event.
+    /// Records that the runtime requested an event.
     pub(crate) fn on_runtime_next(&mut self) {
         self.is_closed = true;
         self.is_runtime_ready = true;
@@ -379,16 +382,16 @@ impl Extensions {
                 .all(|extension| extension.state == State::Ready)
     }
 
-    /// Notes that an invocation goes to the runtime. Returns the places of the extensions that get
-    /// it as well.
+    /// Records that an invocation goes to the runtime. Returns the indexes of the extensions that
+    /// get it as well.
     pub(crate) fn on_invoke(&mut self) -> Vec<usize> {
         self.is_runtime_ready = false;
         self.send(|extension| extension.invoke)
     }
 
-    /// Notes that the sandbox will end. Returns the places of the waiting extensions, which get the
-    /// SHUTDOWN event now. Extensions still at work get it when they ask:
-    /// [`Extensions::takes_shutdown_event`].
+    /// Records that the sandbox will shut down. Returns the indexes of the waiting extensions,
+    /// which get the SHUTDOWN event now. Extensions that are still busy get it when they request
+    /// the next event: [`Extensions::takes_shutdown_event`].
     pub(crate) fn on_shutdown(&mut self) -> Vec<usize> {
         let places = self.send(|extension| extension.shutdown);
         for place in &places {
@@ -397,7 +400,7 @@ impl Extensions {
         places
     }
 
-    /// Whether the extension wants the SHUTDOWN event and has not had it. Call this after
+    /// Whether the extension wants the SHUTDOWN event and has not received it. Call this after
     /// [`Extensions::next`]; the extension then has the event. An extension that asks again gets no
     /// further event.
     pub(crate) fn takes_shutdown_event(&mut self, place: usize) -> bool {
@@ -420,7 +423,7 @@ impl Extensions {
         places
     }
 
-    /// Notes that an external extension's process has ended. Returns the kind of the failure.
+    /// Records that an external extension's process has exited. Returns the kind of the failure.
     pub(crate) fn on_exit(&mut self, place: usize) -> Failure {
         let Some(extension) = self.list.get_mut(place) else {
             return Failure::Crash;
@@ -439,14 +442,14 @@ impl Extensions {
         }
     }
 
-    /// Notes that an extension's program could not be executed.
+    /// Records that an extension's program could not be executed.
     pub(crate) fn on_launch_error(&mut self, place: usize) {
         if let Some(extension) = self.list.get_mut(place) {
             extension.state = State::LaunchError;
         }
     }
 
-    /// Whether no living extension is left that wants the SHUTDOWN event.
+    /// Whether no running extension is left that wants the SHUTDOWN event.
     pub(crate) fn is_over(&self) -> bool {
         !self
             .list
@@ -454,8 +457,8 @@ impl Extensions {
             .any(|extension| extension.shutdown && extension.is_alive())
     }
 
-    /// Returns the kinds of extensions, which set the length of the shutdown phase: none, internal
-    /// ones only, or external ones.
+    /// Returns the kinds of extensions, which set the duration of the shutdown phase: none,
+    /// internal ones only, or external ones.
     pub(crate) fn presence(&self) -> shutdown::Presence {
         if self
             .list

@@ -1,6 +1,6 @@
-//! The end of a sandbox with extensions. First the runtime is asked to end, then the extensions,
-//! each within its time. Then all processes are killed. The module is pure: the owner carries out
-//! each [`Step`] and reports the events.
+//! The shutdown of a sandbox with extensions. First the runtime is asked to exit, then the
+//! extensions, each within its time limit. Then all processes are killed. The module is pure: the
+//! owner carries out each [`Step`] and reports the events.
 //!
 //! On a busy host a program may get no CPU within these times, and its last output would be missing
 //! from the log. So time in which the whole sandbox waits for a CPU does not count, up to 2 s.
@@ -10,10 +10,10 @@
 //! registered internal extension; 2000 ms - A function with one or more registered external
 //! extensions." (AWS Lambda developer guide, Extensions API)
 
-/// Time without a CPU that does not count, microseconds.
+/// The maximum CPU starvation time that is not counted, in microseconds.
 const STARVED_MAX_US: u64 = 2_000_000;
 
-/// Longest shutdown phase, microseconds.
+/// The maximum duration of the shutdown phase, in microseconds.
 pub const LONGEST_US: u64 = Presence::External.budget_us() + STARVED_MAX_US;
 
 /// The kinds of registered extensions.
@@ -28,7 +28,7 @@ pub(crate) enum Presence {
 }
 
 impl Presence {
-    /// Returns the length of the shutdown phase, microseconds.
+    /// Returns the duration of the shutdown phase in microseconds.
     pub(crate) const fn budget_us(self) -> u64 {
         match self {
             Self::Nobody => 0,
@@ -37,8 +37,8 @@ impl Presence {
         }
     }
 
-    /// Returns the runtime's part of the phase, microseconds. It is AWS's share of three tenths, or
-    /// all of the phase without external extensions.
+    /// Returns the runtime's part of the phase in microseconds. It is AWS's share of three tenths,
+    /// or all of the phase without external extensions.
     fn runtime_us(self) -> u64 {
         match self {
             Self::Nobody | Self::Internal => self.budget_us(),
@@ -47,10 +47,10 @@ impl Presence {
     }
 }
 
-/// The reason for the end, as in the event.
+/// The shutdown reason, as sent in the event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Reason {
-    /// The sandbox is not needed any more: it was idle for long, it was replaced, or the worker
+    /// The sandbox is not needed any more: it was idle for too long, it was replaced, or the worker
     /// stops.
     Spindown,
     /// An invocation or the init phase took too long.
@@ -60,7 +60,7 @@ pub(crate) enum Reason {
 }
 
 impl Reason {
-    /// Returns AWS's word for the reason.
+    /// Returns AWS's name for the reason.
     pub(crate) fn as_str(self) -> &'static str {
         match self {
             Self::Spindown => "spindown",
@@ -88,23 +88,24 @@ enum Stage {
     Over,
 }
 
-/// A shutdown phase under way.
+/// A shutdown phase in progress.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Shutdown {
     reason: Reason,
     stage: Stage,
     runtime_until_us: u64,
     until_us: u64,
-    /// The counter of the time without a CPU, at the beginning of the phase.
+    /// The value of the CPU starvation counter at the start of the phase.
     starved_before_us: i64,
-    /// The time since then that the sandbox waited for a CPU, up to the limit that does not count.
+    /// The time since then that the sandbox waited for a CPU, up to the maximum that is not
+    /// counted.
     starved_us: u64,
 }
 
 impl Shutdown {
-    /// Begins a shutdown phase. `is_runtime_alive` says whether a runtime has to be asked.
+    /// Starts a shutdown phase. `is_runtime_alive` says whether a runtime has to be asked to exit.
     /// `starved_us` is a counter of the time that the sandbox waits for a CPU. The counter may
-    /// begin at any number.
+    /// start at any number.
     pub(crate) fn begin(
         reason: Reason,
         presence: Presence,
@@ -129,12 +130,12 @@ impl Shutdown {
         (shutdown, step)
     }
 
-    /// Returns the reason for the end.
+    /// Returns the shutdown reason.
     pub(crate) fn reason(&self) -> Reason {
         self.reason
     }
 
-    /// Whether the extensions get their SHUTDOWN event now, or have had it.
+    /// Whether the extensions get their SHUTDOWN event now, or have already received it.
     pub(crate) fn is_extensions_turn(&self) -> bool {
         self.stage != Stage::Runtime
     }
@@ -144,7 +145,7 @@ impl Shutdown {
         self.until_us.saturating_add(self.starved_us)
     }
 
-    /// Returns the time of the next call of [`Shutdown::on_time`].
+    /// Returns the time of the next call to [`Shutdown::on_time`].
     pub(crate) fn at_us(&self) -> Option<u64> {
         match self.stage {
             Stage::Runtime => Some(self.runtime_until_us.saturating_add(self.starved_us)),
@@ -153,18 +154,18 @@ impl Shutdown {
         }
     }
 
-    /// Notes that the runtime has ended.
+    /// Records that the runtime has exited.
     pub(crate) fn on_runtime_exit(&mut self, presence: Presence) -> Option<Step> {
         (self.stage == Stage::Runtime).then(|| self.after_runtime(presence))
     }
 
-    /// Notes that no extension is left to wait for.
+    /// Records that no extension is left to wait for.
     pub(crate) fn on_extensions_over(&mut self) -> Option<Step> {
         (self.stage == Stage::Extensions).then(|| self.end())
     }
 
-    /// Ends the stage if its time is over. Time without a CPU does not count. `starved_us` is as
-    /// for [`Shutdown::begin`].
+    /// Ends the stage if its deadline has passed. Time without a CPU does not count. `starved_us`
+    /// is as for [`Shutdown::begin`].
     pub(crate) fn on_time(
         &mut self,
         presence: Presence,
@@ -203,7 +204,7 @@ mod tests {
     use super::*;
 
     const MS: u64 = 1_000;
-    /// The counter of the time without a CPU at the beginning.
+    /// The initial value of the CPU starvation counter.
     const BEFORE: i64 = -7_000;
 
     fn begin(presence: Presence, is_runtime_alive: bool) -> (Shutdown, Step) {

@@ -1,4 +1,4 @@
-//! Tests of the extensions' states, events and refusals.
+//! Tests of the extensions' states, events and rejections.
 
 use super::*;
 

@@ -1,5 +1,5 @@
-//! The time for which an idle sandbox is worth its memory. It is computed from the earlier pauses
-//! between the function's invocations.
+//! Estimates how long an idle sandbox is worth its memory, from the earlier pauses between the
+//! function's invocations.
 
 use hearth_core::ids::MonotonicMs;
 
@@ -9,21 +9,21 @@ const BUCKET_MS: u64 = 60_000;
 const BUCKETS: usize = 240;
 /// Share of pauses that may be shorter than the wait before warming, per cent.
 const HEAD_PERCENT: u64 = 5;
-/// Share of pauses that are to end while a sandbox is still kept, per cent.
+/// Share of pauses that should end while a sandbox is still kept, per cent.
 const TAIL_PERCENT: u64 = 99;
 /// The margin by which both ends are moved outwards, per cent.
 const MARGIN_PERCENT: u64 = 10;
-/// The number of pauses that a histogram needs for an advice. Ours.
+/// The number of pauses that a histogram needs for a recommendation. The value is Hearth-specific.
 const SAMPLES_MIN: u64 = 10;
-/// The number of pauses beyond which counts are halved. So the histogram soon follows a function
-/// that changes its behaviour. Ours.
+/// The number of pauses beyond which counts are halved, so that the histogram soon follows a
+/// function that changes its behaviour. The value is Hearth-specific.
 const SAMPLES_MAX: u64 = 4_096;
 
-/// The advice from the earlier pauses.
+/// The recommendation derived from the earlier pauses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct KeepAlive {
-    /// The time after the last invocation from which on a sandbox is needed. 0: a sandbox is needed
-    /// at all times. Milliseconds.
+    /// The time after the last invocation from which a sandbox is needed. 0: a sandbox is needed at
+    /// all times. Milliseconds.
     pub(crate) prewarm_ms: u64,
     /// The time for which an idle sandbox is kept, from its last use or from its warming.
     /// Milliseconds.
@@ -56,7 +56,7 @@ impl Default for Arrivals {
 }
 
 impl Arrivals {
-    /// Notes that an invocation came.
+    /// Records that an invocation arrived.
     pub(crate) fn on_arrival(&mut self, now: MonotonicMs) {
         let Some(last) = self.last.replace(now) else {
             return;
@@ -101,7 +101,7 @@ impl Arrivals {
             && n.saturating_mul(self.squares) >= 5 * self.counted.saturating_mul(self.counted)
     }
 
-    /// Returns the bucket in which this share of all pauses has ended.
+    /// Returns the bucket at this percentile of all pauses.
     fn percentile(&self, percent: u64) -> usize {
         let target = (self.counted * percent).div_ceil(100).max(1);
         let mut sum = 0;
@@ -114,8 +114,8 @@ impl Arrivals {
         BUCKETS - 1
     }
 
-    /// Returns the advice for idle sandboxes. It uses `fixed_ms` when the histogram has no clear
-    /// shape.
+    /// Returns the recommendation for idle sandboxes. It uses `fixed_ms` when the histogram has no
+    /// clear shape.
     pub(crate) fn keep_alive(&self, fixed_ms: u64) -> KeepAlive {
         if !self.is_representative() {
             return KeepAlive {
@@ -134,9 +134,9 @@ impl Arrivals {
         }
     }
 
-    /// Returns the time for which a sandbox is kept after its last use. Normally that is the end of
-    /// the pauses. When the next invocation is far away and a sandbox is warmed in time, it is one
-    /// bucket only.
+    /// Returns the time for which a sandbox is kept after its last use. Normally that is the upper
+    /// end of the pause distribution. When the next invocation is far away and a sandbox is warmed
+    /// in time, it is one bucket only.
     pub(crate) fn after_use_ms(&self, keep_alive: KeepAlive) -> u64 {
         if keep_alive.prewarm_ms > 0 {
             BUCKET_MS
@@ -145,8 +145,8 @@ impl Arrivals {
         }
     }
 
-    /// Returns the probability that an invocation comes within `within_ms`, when none has come for
-    /// `quiet_ms`; per mille.
+    /// Returns the probability that an invocation arrives within `within_ms`, when none has arrived
+    /// for `quiet_ms`; per mille.
     pub(crate) fn reuse_per_mille(&self, quiet_ms: u64, within_ms: u64) -> u32 {
         let per_mille = |part: u64, of: u64| {
             u32::try_from((part * 1_000).checked_div(of).unwrap_or(0).min(1_000))
@@ -238,8 +238,8 @@ mod tests {
     }
 
     proptest! {
-        /// When the histogram has a clear shape, a sandbox that follows the advice serves nearly
-        /// all the pauses behind it.
+        /// When the histogram has a clear shape, a sandbox that follows the recommendation covers
+        /// nearly all the pauses that it was derived from.
         #[test]
         fn advice_covers_the_pauses_it_was_learned_from(
             pauses in prop::collection::vec(0_u64..300 * MINUTE, 12..400),

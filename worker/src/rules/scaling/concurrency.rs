@@ -1,13 +1,15 @@
-//! The number of wanted sandboxes, computed from the number that were busy at once lately.
+//! The number of wanted sandboxes, computed from the number that were recently busy at the same
+//! time.
 
 use hearth_core::ids::MonotonicMs;
 
-/// Span over which concurrency is averaged in calm times, seconds (Knative's stable window).
+/// The window over which concurrency is averaged under steady load, in seconds (Knative's stable
+/// window).
 const STABLE_S: u64 = 60;
-/// Span over which a rush shows, seconds (a tenth of the stable window).
+/// The window over which a rush (a burst of load) is detected, in seconds (a tenth of the stable
+/// window).
 const PANIC_S: u64 = 6;
-/// The factor that makes a rush: the number of wanted sandboxes by the present number (Knative's
-/// 200 %).
+/// The threshold for a rush: the ratio of wanted sandboxes to current ones (Knative's 200 %).
 const PANIC_FACTOR: u32 = 2;
 
 /// The peak concurrency of each second of the last minute.
@@ -19,7 +21,7 @@ const PANIC_FACTOR: u32 = 2;
 /// ```
 #[derive(Clone, Debug)]
 pub(crate) struct Concurrency {
-    /// The present second. `since` is the first second with a number.
+    /// The current second. `since` is the first second with a sample.
     second: u64,
     since: Option<u64>,
     peaks: [u32; 60],
@@ -44,14 +46,14 @@ impl Concurrency {
         usize::try_from(second % STABLE_S).expect("less than 60")
     }
 
-    /// Notes the number of busy sandboxes. Call this when the number grows, and once a second.
+    /// Records the number of busy sandboxes. Call this when the number grows, and once a second.
     pub(crate) fn on_busy(&mut self, busy: u32, now: MonotonicMs) {
         let second = now.0 / 1_000;
         if self.since.is_none() {
             self.since = Some(second);
             self.second = second;
         }
-        // At most one whole turn of the buffer: older numbers are overwritten anyway.
+        // At most one full pass over the ring buffer: older samples are overwritten anyway.
         let first = (self.second + 1).max(second.saturating_sub(STABLE_S - 1));
         for passed in first..=second {
             self.peaks[Self::slot(passed)] = 0;

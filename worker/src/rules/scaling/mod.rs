@@ -4,8 +4,9 @@
 //!
 //! Three rules, each with its own file or function:
 //!
-//! - [`Concurrency`]: the wanted number is the number that were busy at once lately (stable and
-//!   panic windows, as in Knative's autoscaler and Dirigent). No policy gives up a wanted sandbox.
+//! - [`Concurrency`]: the wanted number is the number that were recently busy at the same time
+//!   (stable and panic windows, as in Knative's autoscaler and Dirigent). No policy evicts a wanted
+//!   sandbox.
 //! - [`Arrivals`]: further sandboxes are kept for as long as the pauses between the function's
 //!   invocations make that worthwhile ("Serverless in the Wild", Shahrad et al., ATC 2020).
 //! - [`worth`]: when memory is short, the idle sandbox that saves the least is stopped first.
@@ -16,8 +17,8 @@ mod concurrency;
 pub(crate) use arrivals::{Arrivals, KeepAlive};
 pub(crate) use concurrency::Concurrency;
 
-/// The time for which the reuse of an idle sandbox is estimated, milliseconds: five minutes. Ours:
-/// memory that an eviction frees is needed for about as long.
+/// The time for which the reuse of an idle sandbox is estimated, milliseconds: five minutes. The
+/// value is Hearth-specific: memory that an eviction frees is needed for about as long.
 pub(crate) const HORIZON_MS: u64 = 300_000;
 
 /// The sandboxes of one version that a worker keeps.
@@ -25,13 +26,13 @@ pub(crate) const HORIZON_MS: u64 = 300_000;
 pub(crate) struct Keep {
     /// The number of idle sandboxes that stay at any age up to `idle_limit_ms`.
     pub(crate) wanted_idle: u32,
-    /// The time after which other idle sandboxes are given up, milliseconds.
+    /// The time after which other idle sandboxes are evicted, milliseconds.
     pub(crate) idle_ms: u64,
-    /// The time after which all idle sandboxes are given up, milliseconds. The operator sets it.
+    /// The time after which all idle sandboxes are evicted, milliseconds. The operator sets it.
     pub(crate) idle_limit_ms: u64,
 }
 
-/// Returns the sandboxes to keep of a version that wants `wanted` and has `busy` at work.
+/// Returns the sandboxes to keep of a version that wants `wanted` and has `busy` in use.
 pub(crate) fn keep(wanted: u32, busy: u32, keep_alive: KeepAlive, idle_limit_ms: u64) -> Keep {
     Keep {
         wanted_idle: wanted.saturating_sub(busy),
@@ -41,9 +42,9 @@ pub(crate) fn keep(wanted: u32, busy: u32, keep_alive: KeepAlive, idle_limit_ms:
 }
 
 /// Whether a version without a sandbox should get one before the next expected invocation.
-/// `quiet_ms` is the time since the last invocation. The answer is true from the time when a
-/// sandbox is worthwhile until the time when it would be given up again. The caller starts one
-/// sandbox a pause.
+/// `quiet_ms` is the time since the last invocation. Returns true from the time when a sandbox is
+/// worthwhile until the time when it would be evicted again. The caller starts one sandbox per
+/// pause.
 pub(crate) fn prewarm_due(keep_alive: KeepAlive, quiet_ms: u64, idle_limit_ms: u64) -> bool {
     let end = keep_alive
         .prewarm_ms
@@ -51,7 +52,7 @@ pub(crate) fn prewarm_due(keep_alive: KeepAlive, quiet_ms: u64, idle_limit_ms: u
     keep_alive.prewarm_ms > 0 && (keep_alive.prewarm_ms..end).contains(&quiet_ms)
 }
 
-/// Returns the saving of an idle sandbox for each MB it holds. The saving is the spared cold start
+/// Returns the saving of an idle sandbox for each MB it holds. The saving is the avoided cold start
 /// (`cold_start_us`) times its probability (`reuse_per_mille`, within [`HORIZON_MS`]). `beyond`
 /// says that more sandboxes are idle than wanted. Then a long idle time lowers the saving, since
 /// the most recently used sandboxes are taken first.

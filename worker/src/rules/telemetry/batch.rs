@@ -1,5 +1,5 @@
-//! The batches of a subscriber's events. Events are lost when the subscriber is slower than they
-//! come.
+//! Batches a subscriber's events. Events are dropped when they arrive faster than the subscriber
+//! consumes them.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -27,14 +27,14 @@ pub(crate) struct Batcher {
     buffering: Buffering,
     events: VecDeque<Rendered>,
     bytes: usize,
-    /// The time when the oldest event came, milliseconds.
+    /// The time when the oldest event arrived, milliseconds.
     since_ms: u64,
     is_flushed: bool,
     dropped: Dropped,
 }
 
 impl Batcher {
-    /// Makes an empty queue.
+    /// Creates an empty queue.
     pub(crate) fn new(buffering: Buffering) -> Self {
         Self {
             buffering,
@@ -46,7 +46,7 @@ impl Batcher {
         }
     }
 
-    /// Adds an event. If the queue is full, the new event is lost: the older ones are nearer to
+    /// Adds an event. If the queue is full, the new event is dropped: the older ones are closer to
     /// being sent.
     pub(crate) fn push(&mut self, event: Rendered, now_ms: u64) {
         let is_full = self.events.len() >= self.buffering.max_items * WAITING_BATCHES
@@ -68,8 +68,8 @@ impl Batcher {
         self.dropped.bytes += lengths.sum::<u64>();
     }
 
-    /// Counts lost events again, because their report did not arrive either. The report goes with
-    /// the next events: nothing is sent for it alone.
+    /// Counts lost events again, because their report did not arrive either. The report is sent
+    /// with the next events: nothing is sent for it alone.
     pub(crate) fn unsay(&mut self, dropped: Dropped) {
         self.dropped.records += dropped.records;
         self.dropped.bytes += dropped.bytes;
@@ -81,14 +81,14 @@ impl Batcher {
         (dropped != Dropped::default()).then_some(dropped)
     }
 
-    /// Makes all events due at once, present and future ones, because the subscriber is about to
-    /// end.
+    /// Makes all current and future events due immediately, because the subscriber is about to
+    /// exit.
     pub(crate) fn flush(&mut self) {
         self.is_flushed = true;
     }
 
-    /// Returns the time when the next batch is due, milliseconds. A time in the past means at once.
-    /// `None`: the queue is empty.
+    /// Returns the time when the next batch is due, milliseconds. A time in the past means
+    /// immediately. `None`: the queue is empty.
     pub(crate) fn due_ms(&self) -> Option<u64> {
         let is_large =
             self.events.len() >= self.buffering.max_items || self.bytes >= self.buffering.max_bytes;

@@ -31,12 +31,12 @@ pub(crate) struct Span {
     pub(crate) name: &'static str,
     /// The start, in the form of [`timestamp`].
     pub(crate) start: String,
-    /// The length, milliseconds.
+    /// The duration, milliseconds.
     pub(crate) duration_ms: f64,
 }
 
 impl Span {
-    /// Makes a span from its start and its length in microseconds.
+    /// Creates a span from its start and its duration in microseconds.
     pub(crate) fn new(name: &'static str, start_unix_ms: u64, duration_us: u64) -> Self {
         Self {
             name,
@@ -71,7 +71,7 @@ pub(crate) enum Record<'a> {
         /// The function's version: `$LATEST` or a number.
         version: &'a str,
     },
-    /// `platform.initRuntimeDone`: the runtime asked for its first event, or failed.
+    /// `platform.initRuntimeDone`: the runtime requested its first event, or failed.
     InitRuntimeDone {
         /// The type and phase of the initialization.
         facts: InitFacts,
@@ -84,7 +84,7 @@ pub(crate) enum Record<'a> {
         facts: InitFacts,
         /// The result of the initialization.
         status: &'a EndStatus,
-        /// The length of the phase, microseconds.
+        /// The duration of the phase, microseconds.
         duration_us: u64,
     },
     /// `platform.extension`: the state of an extension after the init phase.

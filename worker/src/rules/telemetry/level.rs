@@ -1,4 +1,4 @@
-//! The levels of the platform's records, in a log of the format JSON.
+//! The levels of the platform's records, in a JSON log.
 
 use hearth_core::logs::SystemLevel;
 
@@ -27,7 +27,7 @@ impl Record<'_> {
                 of_status(status, SystemLevel::Debug)
             }
             Self::InitReport { facts, status, .. } => {
-                // The report of an invocation has the length of the initialization too.
+                // The report of an invocation includes the duration of the initialization too.
                 let is_in_report = facts.initialization_type == "on-demand";
                 let well = if is_in_report {
                     SystemLevel::Debug

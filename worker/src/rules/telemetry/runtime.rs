@@ -1,18 +1,18 @@
-//! The runtime of a function, in the platform's words at the start of an init phase. Functions that
+//! The runtime of a function, as the platform logs it at the start of an init phase. Functions that
 //! use images have none.
 
 /// A managed runtime.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct RuntimeVersion {
-    /// The runtime's name, for example `python:3.13`. AWS adds the number of a build, which this
-    /// project does not have.
+    /// The runtime's name, for example `python:3.13`. AWS adds a build number, which this project
+    /// does not have.
     pub(crate) name: String,
     /// The ARN in the function's `RuntimeVersionConfig`.
     pub(crate) arn: String,
 }
 
 impl RuntimeVersion {
-    /// Makes the version of a runtime from the name in a function's configuration.
+    /// Creates the runtime version from the name in a function's configuration.
     pub(crate) fn new(runtime: &str, arn: String) -> Self {
         let end = runtime.find(|c: char| !c.is_ascii_alphabetic());
         let (family, number) = runtime.split_at(end.unwrap_or(runtime.len()));

@@ -25,7 +25,7 @@ impl Api {
     }
 }
 
-/// Names of the sandbox itself: all listeners are there.
+/// Host names of the sandbox itself, where all listeners run.
 const HOSTS: [&str; 3] = ["sandbox.localdomain", "sandbox.local", "sandbox"];
 
 /// Kinds of events.
@@ -60,7 +60,7 @@ impl Category {
     }
 }
 
-/// The limits of a batch. The first limit that is reached sends the batch.
+/// The limits of a batch. The batch is sent as soon as one is reached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Buffering {
     /// The number of events.
@@ -81,7 +81,7 @@ impl Default for Buffering {
     }
 }
 
-/// The address that events are sent to, on the sandbox's loopback.
+/// The endpoint that events are sent to, on the sandbox's loopback.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Destination {
     /// Each batch is a POST with a JSON array.
@@ -116,7 +116,7 @@ pub(crate) struct Audience {
     pub(crate) has_logs: bool,
 }
 
-/// A checked subscription.
+/// A validated subscription.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Subscription {
     /// The API of the subscription.
@@ -125,7 +125,7 @@ pub(crate) struct Subscription {
     pub(crate) categories: Vec<Category>,
     /// The limits of a batch.
     pub(crate) buffering: Buffering,
-    /// The address that events are sent to.
+    /// The endpoint that events are sent to.
     pub(crate) destination: Destination,
 }
 
@@ -137,7 +137,7 @@ impl Subscription {
     }
 }
 
-/// The faults of a subscription. AWS answers 400 and the type `ValidationError`.
+/// The reasons why a subscription is invalid. AWS responds with 400 and the type `ValidationError`.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum InvalidSubscription {
     /// The body is not a JSON object.
@@ -148,7 +148,7 @@ pub(crate) enum InvalidSubscription {
     Member {
         /// The member's path.
         member: &'static str,
-        /// The rule that the member breaks.
+        /// The rule that the member violates.
         rule: String,
     },
 }
@@ -158,7 +158,7 @@ fn wrong(member: &'static str, rule: impl Into<String>) -> InvalidSubscription {
     InvalidSubscription::Member { member, rule }
 }
 
-/// Reads the body of a request.
+/// Parses a request body.
 pub(crate) fn parse(api: Api, body: &[u8]) -> Result<Subscription, InvalidSubscription> {
     let Ok(Value::Object(request)) = hearth_core::json::from_slice(body) else {
         return Err(InvalidSubscription::NotJson);
@@ -269,7 +269,7 @@ fn http(uri: &str) -> Option<Destination> {
     let (authority, path) = rest.split_at(end);
     let (host, port) = authority.split_once(':').unwrap_or((authority, "80"));
     let port: u16 = port.parse().ok().filter(|port| *port > 0)?;
-    // A path must not end the request line that it is written into.
+    // A path must not terminate the request line that it is written into.
     let is_plain = path.bytes().all(|byte| byte.is_ascii_graphic());
     (HOSTS.contains(&host) && is_plain).then(|| Destination::Http {
         port,

@@ -1,11 +1,11 @@
 //! The rules about which files a sandbox can write, enforced by Landlock.
 //!
 //! The mount namespace enforces the same rules first, with read-only mounts and masks. Landlock is
-//! an independent protection: another part of the kernel makes it. It still refuses if a mount is
-//! ever writable or a mask is removed.
+//! an independent protection: another part of the kernel enforces it. It still denies access if a
+//! mount is ever writable or a mask is removed.
 //!
 //! Landlock also forbids three things in the whole sandbox, with any capabilities:
-//! - changes of mounts
+//! - mount changes
 //! - abstract sockets beyond the sandbox
 //! - signals beyond the sandbox
 
@@ -23,15 +23,15 @@ use super::step::StepError;
 /// that it knows.
 const WRITTEN_FOR: ABI = ABI::V7;
 
-/// The directories in which a sandbox can make any file but device files.
+/// The directories in which a sandbox can create any file but device files.
 const WRITABLE: [&str; 2] = ["/tmp", "/dev/shm"];
 
-/// Returns every right but those to write.
+/// Returns all access rights except those for writing.
 fn reading() -> BitFlags<AccessFs> {
     AccessFs::from_read(WRITTEN_FOR)
 }
 
-/// Returns every right but those to make device files and to call `ioctl` on them.
+/// Returns all access rights except those to create device files and to call `ioctl` on them.
 fn writing() -> BitFlags<AccessFs> {
     let devices = make_bitflags!(AccessFs::{MakeChar | MakeBlock | IoctlDev});
     AccessFs::from_all(WRITTEN_FOR) & !devices
@@ -47,7 +47,7 @@ pub(super) fn is_available() -> bool {
 }
 
 /// Confines the calling thread and all its later children. `writable` has the writable mounts of
-/// the sandbox beside the usual ones. Returns false on a kernel without Landlock.
+/// the sandbox besides the usual ones. Returns false on a kernel without Landlock.
 pub(super) fn confine<'a>(writable: impl Iterator<Item = &'a Path>) -> Result<bool, StepError> {
     restrict(writable).map_err(|error| StepError {
         step: format!("confine by Landlock: {error}"),

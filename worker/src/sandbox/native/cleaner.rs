@@ -1,4 +1,4 @@
-//! The removal of the cgroups and scratch images of ended sandboxes, in a thread of its own.
+//! Removes the cgroups and scratch images of exited sandboxes, in a dedicated thread.
 
 use std::io;
 use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
@@ -8,8 +8,8 @@ use std::time::Duration;
 use super::cgroup::Group;
 use super::scratch::Scratch;
 
-/// The most groups that wait for removal. A removal takes about 80 us, so this is far more than can
-/// end at once.
+/// The maximum number of groups queued for removal. A removal takes about 80 us, so this is far
+/// more than can exit at once.
 const BACKLOG: usize = 4096;
 
 /// The number of attempts to remove a group. A group can stay busy for a moment after its last
@@ -17,7 +17,7 @@ const BACKLOG: usize = 4096;
 const ATTEMPTS: u32 = 100;
 const PAUSE: Duration = Duration::from_millis(5);
 
-/// A resource that is left of an ended sandbox.
+/// A resource left over from an exited sandbox.
 #[derive(Debug)]
 enum Leftover {
     Group(Box<dyn Group>),
@@ -39,7 +39,7 @@ impl Leftover {
 pub(in crate::sandbox) struct Cleaner(SyncSender<Leftover>);
 
 impl Cleaner {
-    /// Starts the thread. It ends once every clone of the cleaner and every [`OwnedGroup`] is
+    /// Starts the thread. It exits once every clone of the cleaner and every [`OwnedGroup`] is
     /// dropped.
     pub(in crate::sandbox) fn start() -> io::Result<(Self, JoinHandle<()>)> {
         let (sender, receiver) = sync_channel(BACKLOG);

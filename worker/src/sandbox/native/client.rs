@@ -1,5 +1,5 @@
 //! The worker's end of the connection to the spawner. It starts the spawner, sends requests and
-//! reports the ends of sandboxes.
+//! reports sandbox exits.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -27,12 +27,12 @@ const READY_DEADLINE: Duration = Duration::from_secs(10);
 /// long is not usable.
 const START_DEADLINE: Duration = Duration::from_secs(10);
 
-/// One spawner process and the sandboxes it made.
+/// One spawner process and the sandboxes it created.
 #[derive(Debug)]
 pub(super) struct Client {
     socket: AsyncFd<OwnedFd>,
     table: Mutex<Table>,
-    /// Whether the spawner has ended.
+    /// Whether the spawner has exited.
     ended: watch::Sender<bool>,
 }
 
@@ -43,7 +43,7 @@ struct Table {
     entries: BTreeMap<u64, Entry>,
 }
 
-/// A sandbox, from the request to its end.
+/// A sandbox, from the request until it exits.
 #[derive(Debug)]
 struct Entry {
     sandbox: Arc<Sandbox>,
@@ -112,7 +112,7 @@ impl Client {
                 ));
             }
         }
-        // The task ends with the spawner, which ends when `close` is called (see the `Drop` in
+        // The task exits with the spawner, which exits when `close` is called (see the `Drop` in
         // `driver`).
         tokio::spawn(Arc::clone(&client).read(process, buffer));
         Ok(client)
@@ -166,8 +166,8 @@ impl Client {
             Ok(Ok(())) => unsent.forget(),
             Ok(Err(_)) | Err(_) => return Err(DriverError::Closed),
         }
-        // The deadline can pass, or the caller can drop this future. The control is then dropped on
-        // arrival, which kills the sandbox.
+        // The deadline can pass, or the caller can drop this future. The control handle is then
+        // dropped on arrival, which kills the sandbox.
         match tokio::time::timeout(START_DEADLINE, started).await {
             Ok(Ok(Ok(control))) => Ok(control),
             Ok(Ok(Err(Failure::Exec { errno }))) => Err(DriverError::Exec {
@@ -186,16 +186,16 @@ impl Client {
         }
     }
 
-    /// Kills all sandboxes and waits for the spawner to end.
+    /// Kills all sandboxes and waits for the spawner to exit.
     pub(super) async fn close(&self) {
         self.hang_up();
         let _ = self.ended.subscribe().wait_for(|ended| *ended).await;
     }
 
-    /// Makes the spawner end, and its sandboxes with it.
+    /// Makes the spawner exit, and its sandboxes with it.
     pub(super) fn hang_up(&self) {
         self.table().closed = true;
-        // The socket is already disconnected when the spawner has ended.
+        // The socket is already disconnected when the spawner has exited.
         let _ = shutdown(self.socket.get_ref().as_raw_fd(), Shutdown::Write);
     }
 
@@ -209,7 +209,7 @@ impl Client {
         }
     }
 
-    /// Returns the next reply with its descriptors, or `None` when the spawner has ended.
+    /// Returns the next reply with its descriptors, or `None` when the spawner has exited.
     async fn receive(&self, buffer: &mut [u8]) -> io::Result<Option<(Reply, Vec<OwnedFd>)>> {
         loop {
             let mut ready = self.socket.readable().await?;
@@ -225,7 +225,7 @@ impl Client {
         }
     }
 
-    /// Reads the spawner's replies until the spawner ends.
+    /// Reads the spawner's replies until the spawner exits.
     async fn read(self: Arc<Self>, mut process: tokio::process::Child, mut buffer: Vec<u8>) {
         loop {
             match self.receive(&mut buffer).await {
@@ -275,8 +275,8 @@ impl Client {
                     .starting
                     .take()
                     .map(|starting| starting.send(Ok(control)));
-                // Dropping a control without a waiting caller kills the sandbox. This must not
-                // happen under the lock.
+                // Dropping a control handle without a waiting caller kills the sandbox. This must
+                // not happen under the lock.
                 drop(table);
                 drop(unwanted);
             }
@@ -295,7 +295,7 @@ impl Client {
                     drop(entry.sandbox.on_end(end));
                 }
             }
-            // These are only ever the first reply, which `launch` takes.
+            // These are only ever the first reply, which `launch` consumes.
             Reply::Ready | Reply::Unusable { .. } => {}
         }
     }

@@ -1,10 +1,10 @@
-//! The clone of a sandbox's init into its namespaces, and the host user that the kernel charges for
-//! their resources.
+//! Clones a sandbox's init into its namespaces, as the host user that the kernel charges for their
+//! resources.
 //!
 //! The kernel charges inotify instances and watches, pending signals and queued messages to their
-//! user. It also charges them to the user that made the user namespace, up to the limits of each.
-//! If that were root, one function could use up the resources of the host's daemons and all other
-//! sandboxes. So each sandbox has a host user of its own.
+//! user. It also charges them to the user that created the user namespace, up to the limits of
+//! each. If that were root, one function could use up the resources of the host's daemons and all
+//! other sandboxes. So each sandbox has a host user of its own.
 
 use std::io::{self, Write as _};
 use std::os::fd::BorrowedFd;
@@ -14,8 +14,8 @@ use nix::unistd::{Uid, seteuid};
 
 use crate::sandbox::sys::process::{Cloned, clone_process, regain_capabilities};
 
-/// The namespaces of a sandbox. The network namespace is made beforehand. Init makes the cgroup
-/// namespace once it is in its group.
+/// The namespaces of a sandbox. The network namespace is created beforehand. Init creates the
+/// cgroup namespace once it is in its group.
 const NAMESPACES: libc::c_int = libc::CLONE_NEWUSER
     | libc::CLONE_NEWNS
     | libc::CLONE_NEWPID
@@ -25,8 +25,9 @@ const NAMESPACES: libc::c_int = libc::CLONE_NEWUSER
 /// Whether the log already says that this host does not charge sandboxes separately.
 static LOGGED: Once = Once::new();
 
-/// Clones init, with `payer` as the creator of its user namespace. On a kernel that refuses this,
-/// the creator is root. That weakens this one protection, and stops no sandbox.
+/// Clones init, with `payer` as the creator of its user namespace. On a kernel that denies this,
+/// the creator is root. That weakens this one protection, but does not prevent any sandbox from
+/// starting.
 pub(super) fn clone_init(payer: u32, cgroup: Option<BorrowedFd<'_>>) -> io::Result<Cloned> {
     let apart = seteuid(Uid::from_raw(payer))
         .map_err(io::Error::from)
@@ -35,7 +36,7 @@ pub(super) fn clone_init(payer: u32, cgroup: Option<BorrowedFd<'_>>) -> io::Resu
     if let Ok(Cloned::Child) = apart {
         return Ok(Cloned::Child);
     }
-    // The real user is always root, so this needs no privilege. It brings the capabilities back.
+    // The real user is always root, so this needs no privilege. It restores the capabilities.
     seteuid(Uid::from_raw(0))?;
     let refused = match apart {
         Ok(cloned) => return Ok(cloned),

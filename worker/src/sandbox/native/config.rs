@@ -1,4 +1,4 @@
-//! The options of the native driver, and the rules for a specification.
+//! The options of the native driver, and the validation of a specification.
 
 use std::ffi::OsString;
 use std::io;
@@ -23,11 +23,11 @@ pub struct SpawnerCommand {
 /// The network that sandboxes can reach.
 #[derive(Debug, Clone)]
 pub enum Network {
-    /// The loopback device alone.
+    /// Only the loopback device.
     Isolated,
-    /// The outside network. Without it the driver does not open.
+    /// The outside network. Without it the driver fails to open.
     Egress(NetworkConfig),
-    /// The outside network if possible. Otherwise there is the loopback device alone, and a
+    /// The outside network if possible. Otherwise there is only the loopback device, and a
     /// diagnosis.
     EgressIfPossible(NetworkConfig),
 }
@@ -40,24 +40,25 @@ pub struct NativeConfig {
     /// The name of the worker's cgroups, by which those of an earlier incarnation are found. It has
     /// ASCII letters, digits, `-`, `_` and `.`.
     pub worker_id: String,
-    /// The directory for mount points. It is made if absent. Default `/run/hearth/<worker id>`.
+    /// The directory for mount points. It is created if absent. Default `/run/hearth/<worker id>`.
     pub state_dir: PathBuf,
     /// The first host uid and gid of the ranges for sandboxes, 65536 ids each. Default 100000.
     pub uid_base: u32,
-    /// The most sandboxes at a time. Default 2048.
+    /// The maximum number of concurrent sandboxes. Default 2048.
     pub sandboxes_max: u32,
-    /// The number of network namespaces made beforehand. One more is always being made. Default 8.
+    /// The number of network namespaces created in advance. One more is always being created.
+    /// Default 8.
     pub netns_pool: usize,
     /// The network that sandboxes can reach. Default [`Network::Isolated`].
     pub network: Network,
-    /// The number of cgroups made beforehand. One more is always being made. Default 8.
+    /// The number of cgroups created in advance. One more is always being created. Default 8.
     pub cgroup_pool: usize,
     /// The directory for the images that become `/tmp`, on a disk. Each worker needs its own.
-    /// Without the directory, or where images cannot be made, `/tmp` is a tmpfs. A tmpfs is charged
-    /// to the function's memory. Default `/var/lib/hearth/<worker id>/scratch`.
+    /// Without the directory, or where images cannot be created, `/tmp` is a tmpfs. A tmpfs is
+    /// charged to the function's memory. Default `/var/lib/hearth/<worker id>/scratch`.
     pub scratch_dir: Option<PathBuf>,
-    /// The number of images of the common size made beforehand. One more is always being made.
-    /// Default 4.
+    /// The number of images of the common size created in advance. One more is always being
+    /// created. Default 4.
     pub scratch_pool: usize,
     /// Whether the driver runs without memory, process and CPU limits on a host without cgroups.
     /// For development only. Default false.
@@ -120,7 +121,7 @@ impl NativeConfig {
         self.state_dir.join(CERTIFICATE_FILE)
     }
 
-    /// Makes the key of the endpoint, and the file with its certificate. The key stays in memory.
+    /// Creates the endpoint's key, and the file with its certificate. The key stays in memory.
     pub(crate) fn make_certificate(&self) -> io::Result<LoopbackTls> {
         let tls = LoopbackTls::generate("Hearth endpoint")?;
         std::fs::create_dir_all(&self.state_dir)?;
@@ -139,19 +140,19 @@ pub(crate) const CERTIFICATE_FILE: &str = "endpoint.pem";
 
 /// The size limit of core files, in bytes.
 ///
-/// The host's kernel writes a core file to a path of the host, or hands it to a program of the
-/// host. That program can keep the memory and the environment of the process. systemd-coredump does
-/// so, in the host's journal. A limit of 0 prevents only the files. At exactly 1 the kernel starts
-/// no program either (`fs/coredump.c`), and no core file is that small.
+/// The host's kernel writes a core file to a host path, or pipes it to a host program. That program
+/// can keep the memory and the environment of the process. systemd-coredump does so, in the host's
+/// journal. A limit of 0 prevents only the files. At exactly 1 the kernel starts no program either
+/// (`fs/coredump.c`), and no core file is that small.
 pub(crate) const CORE_BYTES: u64 = 1;
 
 /// The number of ids in a sandbox's range.
 pub(crate) const ID_RANGE: u32 = 65_536;
 
-/// The smallest memory limit in MiB in which a sandbox can be made.
+/// The smallest memory limit in MiB with which a sandbox can be created.
 const MEMORY_MIN_MIB: u32 = 8;
 
-/// Checks a specification and turns it into a request. The caller adds the descriptors.
+/// Validates a specification and turns it into a request. The caller adds the descriptors.
 pub(crate) fn request(spec: &SandboxSpec) -> Result<StartRequest, DriverError> {
     if spec.argv.is_empty() {
         return Err(DriverError::InvalidSpec("argv is empty".to_owned()));

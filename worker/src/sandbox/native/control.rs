@@ -25,7 +25,7 @@ const SIGKILL: i32 = libc::SIGKILL;
 
 /// A means to kill a sandbox's processes.
 pub(in crate::sandbox) trait Killer: Debug + Send + Sync {
-    /// Kills all processes of the sandbox. Processes that have ended are no error.
+    /// Kills all processes of the sandbox. Processes that have exited are not an error.
     fn kill(&self) -> io::Result<()>;
 
     /// Whether [`Killer::kill`] works only on processes that are not frozen.
@@ -40,7 +40,7 @@ pub(in crate::sandbox) trait Killer: Debug + Send + Sync {
     }
 }
 
-/// The first process of the sandbox. Its death ends the pid namespace.
+/// The first process of the sandbox. Its death destroys the pid namespace.
 impl Killer for OwnedFd {
     fn kill(&self) -> io::Result<()> {
         sys::process::signal_process(self, SIGKILL)
@@ -51,12 +51,12 @@ impl Killer for OwnedFd {
     }
 }
 
-/// The state that the table of running sandboxes and the control share.
+/// The state that the table of running sandboxes and the control handle share.
 #[derive(Debug)]
 pub(in crate::sandbox) struct Sandbox {
-    /// The control group, until the sandbox's end. `None` from the start on a host without cgroups.
+    /// The control group, until the sandbox exits. `None` from the start on a host without cgroups.
     group: Mutex<Option<OwnedGroup>>,
-    /// The image for `/tmp`, until the sandbox's end. `None` from the start when `/tmp` is a tmpfs.
+    /// The image for `/tmp`, until the sandbox exits. `None` from the start when `/tmp` is a tmpfs.
     scratch: Mutex<Option<OwnedScratch>>,
     /// The means to kill the sandbox, set at its start.
     killer: OnceLock<Box<dyn Killer>>,
@@ -90,7 +90,7 @@ impl Sandbox {
             .map_or(default, |owned| action(owned.group()))
     }
 
-    /// Records that the sandbox runs, and returns its control.
+    /// Records that the sandbox is running, and returns its control handle.
     pub(in crate::sandbox) fn on_started(
         self: &Arc<Self>,
         killer: Box<dyn Killer>,
@@ -121,7 +121,7 @@ impl Sandbox {
         }
     }
 
-    /// Records that every process has ended. The image is removed here. The group is removed once
+    /// Records that every process has exited. The image is removed here. The group is removed once
     /// the caller drops it.
     pub(in crate::sandbox) fn on_end(&self, end: Option<ProgramEnd>) -> Option<OwnedGroup> {
         drop(
@@ -143,10 +143,10 @@ impl Sandbox {
     }
 }
 
-/// Returns the reason for the sandbox's end.
+/// Returns the reason for the sandbox's exit.
 ///
 /// The kernel's out-of-memory killer sends SIGKILL to the program. In the worst case it kills init,
-/// which then reports nothing. The worker's own kill always ends init.
+/// which then reports nothing. The worker's own kill always terminates init.
 fn exit_status(end: Option<ProgramEnd>, was_out_of_memory: bool, was_killed: bool) -> ExitStatus {
     match end {
         Some(ProgramEnd::Signaled(SIGKILL)) if was_out_of_memory => ExitStatus::OutOfMemory,
@@ -157,8 +157,8 @@ fn exit_status(end: Option<ProgramEnd>, was_out_of_memory: bool, was_killed: boo
     }
 }
 
-/// Makes a socket in the network namespace of a process. A separate thread does this and then ends,
-/// because no other code may run in that namespace.
+/// Creates a socket in the network namespace of a process. A separate thread does this and then
+/// exits, because no other code may run in that namespace.
 async fn socket_inside(pidfd: OwnedFd) -> io::Result<TcpSocket> {
     let (done, made) = oneshot::channel();
     std::thread::Builder::new()
@@ -176,7 +176,7 @@ async fn socket_inside(pidfd: OwnedFd) -> io::Result<TcpSocket> {
     Ok(TcpSocket::from_std_stream(socket.into()))
 }
 
-/// The control for the sandbox's owner. Dropping it kills the sandbox.
+/// The control handle for the sandbox's owner. Dropping it kills the sandbox.
 #[derive(Debug)]
 pub(in crate::sandbox) struct LinuxControl(Arc<Sandbox>);
 
@@ -191,8 +191,8 @@ impl LinuxControl {
         users_of_descriptor(init.ok_or(io::ErrorKind::NotFound)?)
     }
 
-    /// Sets the limits of the sandbox's owner. The sandbox was made with the limits `before`, when
-    /// its owner was not known yet.
+    /// Sets the limits of the sandbox's owner. The sandbox was created with the limits `before`,
+    /// when its owner was not known yet.
     pub(super) fn set_limits(&self, limits: Limits, before: Limits) -> io::Result<()> {
         self.0
             .with_group(Ok(()), |group| group.change_limits(limits, before))
@@ -280,7 +280,8 @@ mod tests {
         assert_eq!(exit_status(None, true, false), ExitStatus::OutOfMemory);
         assert_eq!(exit_status(None, true, true), ExitStatus::Signaled(9));
         assert_eq!(exit_status(None, false, false), ExitStatus::Signaled(9));
-        // A child of the program was killed at the limit. The program went on and ended by itself.
+        // A child of the program was killed at the limit. The program continued and exited by
+        // itself.
         assert_eq!(
             exit_status(Some(ProgramEnd::Exited(3)), true, false),
             ExitStatus::Exited(3)

@@ -54,7 +54,7 @@ pub(super) fn diagnose(no_cgroups: Option<&str>, allow_no_cgroups: bool) -> Vec<
     found
 }
 
-/// Inspects a host on which no driver was opened yet. This tries to make the worker's cgroup
+/// Inspects a host on which no driver was opened yet. This tries to create the worker's cgroup
 /// directories, and removes them.
 #[must_use]
 pub fn diagnose_host(worker_id: &str, allow_no_cgroups: bool) -> Vec<Diagnosis> {

@@ -1,4 +1,4 @@
-//! The native [`Driver`]. It takes parts from the pools, and the spawner puts them together.
+//! The native [`Driver`]. It takes parts from the pools, and the spawner assembles them.
 
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
@@ -38,7 +38,7 @@ use crate::sandbox::private::{PrivateInterface, PrivateNetworks};
 /// process, image, freezer and connections. Two more are for extensions.
 const DESCRIPTORS_EACH: u64 = 13;
 
-/// The descriptors for everything else: pools of parts, code, connections of the cluster.
+/// The descriptors for everything else: pools of parts, code, cluster connections.
 const DESCRIPTORS_OTHER: u64 = 512;
 
 /// The directory below the state directory with the name servers of private networks.
@@ -77,7 +77,7 @@ impl NativeDriver {
     /// Checks the host, removes the leftovers of this worker's earlier incarnation, and starts the
     /// pools and the spawner.
     ///
-    /// Two workers of one host must not share a `worker_id`. Each would take the other's cgroups
+    /// Two workers of one host must not share a `worker_id`. Each would mistake the other's cgroups
     /// for leftovers.
     ///
     /// # Errors
@@ -140,7 +140,7 @@ impl NativeDriver {
         })
     }
 
-    /// Returns the mount of the certificate, for drivers that make `/dev` anew.
+    /// Returns the mount of the certificate, for drivers that create a new `/dev`.
     pub(in crate::sandbox) fn certificate(&self) -> MountRequest {
         MountRequest::read_only(&self.config.certificate(), CERTIFICATE)
     }
@@ -169,9 +169,9 @@ impl NativeDriver {
     }
 }
 
-/// Raises this process's limit of open files as far as possible, which the spawner inherits.
-/// Returns the number of sandboxes for which the limit is enough. A spawner that runs out of
-/// descriptors ends, and all sandboxes with it.
+/// Raises this process's open file limit as far as possible, which the spawner inherits. Returns
+/// the number of sandboxes for which the limit is enough. A spawner that runs out of descriptors
+/// exits, and all sandboxes with it.
 fn sandboxes_with_descriptors() -> u32 {
     let Ok((soft, hard)) = getrlimit(Resource::RLIMIT_NOFILE) else {
         return u32::MAX;
@@ -185,7 +185,7 @@ fn sandboxes_with_descriptors() -> u32 {
     u32::try_from(sandboxes).unwrap_or(u32::MAX).max(1)
 }
 
-/// Returns the number of the smallest functions that the memory of this host has room for.
+/// Returns how many minimum-size functions fit in this host's memory.
 fn sandboxes_in_memory() -> u32 {
     let room = host_memory_mib() / u64::from(MEMORY_MIN_MIB);
     u32::try_from(room).unwrap_or(u32::MAX)
@@ -218,7 +218,7 @@ async fn group_pool(
 }
 
 /// Returns the pool of images, or `None` when the configuration has none. Returns a diagnosis when
-/// images are impossible.
+/// images are not supported.
 async fn scratch_pool(config: &NativeConfig) -> Result<Option<ScratchPool>, Diagnosis> {
     let Some(directory) = config.scratch_dir.clone() else {
         return Ok(None);
@@ -237,7 +237,7 @@ async fn scratch_pool(config: &NativeConfig) -> Result<Option<ScratchPool>, Diag
         })
 }
 
-/// Returns the way to the outside network, if the configuration has one.
+/// Returns the egress path to the outside network, if the configuration has one.
 async fn egress(
     config: &NativeConfig,
     diagnoses: &mut Vec<Diagnosis>,
@@ -281,7 +281,7 @@ pub(in crate::sandbox) struct Provided {
 }
 
 impl NativeDriver {
-    /// Takes the parts of a sandbox from the pools. Its host ids begin at `uid_base`, or else at
+    /// Takes the parts of a sandbox from the pools. Its host ids start at `uid_base`, or else at
     /// the first id of its slot.
     pub(in crate::sandbox) async fn provide(
         &self,
@@ -415,13 +415,13 @@ impl Driver for NativeDriver {
             .unwrap_or_else(PoisonError::into_inner)
             .take();
         if let Some(cleaner) = cleaner {
-            // The thread ends by itself, because it gives up on each group after a while.
+            // The thread exits by itself, because it gives up on each group after a while.
             let _ = tokio::task::spawn_blocking(move || cleaner.join()).await;
         }
         if let Some(hierarchy) = &self.hierarchy {
             hierarchy.retire();
         }
-        // This removes empty directories where possible. The next incarnation would use them again.
+        // This removes empty directories where possible. The next incarnation would reuse them.
         for place in [
             self.config.state_dir.join("dev"),
             self.config.state_dir.join("stage"),

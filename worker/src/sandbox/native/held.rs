@@ -36,7 +36,7 @@ use crate::sandbox::sys::mount::attach_tree;
 /// The descriptor from which a stem reads its order.
 const CHANNEL: RawFd = 3;
 
-/// The size in bytes that most orders do not exceed.
+/// The size in bytes that fits most orders.
 const USUAL_BYTES: usize = 8 * 1_024;
 
 /// The socket ends that the processes of a waiting sandbox use.
@@ -66,7 +66,7 @@ pub(super) fn run(plan: &Plan, worker: OwnedFd, socket: OwnedFd) -> ! {
     match sys::process::fork() {
         Ok(Some(_loader)) => {}
         Ok(None) => {
-            // With the socket open here, the spawner would not notice the end of init.
+            // With the socket open here, the spawner would not notice init's exit.
             drop(socket);
             carry(ends)
         }
@@ -112,7 +112,7 @@ fn fail_with(socket: &OwnedFd, step: &str, error: &std::io::Error) -> ! {
 }
 
 fn answer(worker: &OwnedFd, message: &OrderReport) {
-    // The end of the worker also ends the spawner, and then this process.
+    // When the worker exits, so does the spawner, and then this process.
     let _ = sys::net::send(worker, &encode(message), &[]);
 }
 
@@ -127,7 +127,7 @@ fn become_stem(plan: &Plan, inside: &UnixStream) -> Result<(), StepError> {
     Ok(())
 }
 
-/// Waits until the stem is ready. If the stem ends instead, the sandbox ends too.
+/// Waits until the stem is ready. If the stem exits instead, the sandbox exits too.
 fn await_ready(ends: Ends) {
     let Ends {
         inside,
@@ -140,8 +140,8 @@ fn await_ready(ends: Ends) {
     }
 }
 
-/// Runs the loader. If the loader fails, or ends without an order, the program ends too, because it
-/// never receives its order.
+/// Runs the loader. If the loader fails, or exits without an order, the program exits too, because
+/// it never receives its order.
 fn carry(ends: Ends) -> ! {
     let Ends {
         inside,
@@ -221,7 +221,7 @@ fn message(order: &Order) -> Vec<u8> {
     message
 }
 
-/// The order of the owner, in the form that `execve` needs.
+/// The owner's order, in the form that `execve` needs.
 #[derive(Debug, PartialEq, Eq)]
 struct Owner {
     cwd: CString,
@@ -230,8 +230,8 @@ struct Owner {
 }
 
 impl Owner {
-    /// Parses the order. Returns `None` if there is nothing to execute, because the loader ended
-    /// before it had sent a whole order.
+    /// Parses the order. Returns `None` if there is nothing to execute, because the loader exited
+    /// before it had sent a complete order.
     fn read(message: &[u8]) -> Option<Self> {
         let words = message.split_inclusive(|byte| *byte == 0);
         let mut words = words
@@ -265,8 +265,8 @@ fn await_owner(ends: Ends) -> ! {
     };
     let errno = match prepare_program(&owner.cwd) {
         Ok(()) => {
-            // A successful `execve` closes the socket to the worker, which tells the worker of the
-            // success.
+            // A successful `execve` closes the socket to the worker, which signals success to the
+            // worker.
             let error = sys::process::execute(&owner.argv[0], &owner.argv, &owner.env);
             error.raw_os_error().unwrap_or(Errno::EIO as i32)
         }

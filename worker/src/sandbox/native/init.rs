@@ -1,5 +1,5 @@
 //! The first process of a sandbox. It builds the sandbox from inside, starts the function's
-//! program, and reaps the processes that the program leaves.
+//! program, and reaps the processes that the program orphans.
 //!
 //! ```text
 //! spawner --clone3(all namespaces)--> init (pid 1) --vfork--> program
@@ -41,8 +41,8 @@ use super::wire::{Failure, InitReport, ProgramEnd, encode};
 use crate::sandbox::driver::{SANDBOX_GID, SANDBOX_UID};
 use crate::sandbox::sys;
 
-/// The most that a function's processes may have of these resources. The worker's own limits do not
-/// change them. The control group limits the others (processes, memory).
+/// The resource limits for a function's processes. The worker's own limits do not change them. The
+/// control group limits the others (processes, memory).
 const LIMITS: [(Resource, u64); 7] = [
     (Resource::RLIMIT_NOFILE, SANDBOX_DESCRIPTORS),
     (Resource::RLIMIT_CORE, CORE_BYTES),
@@ -56,7 +56,7 @@ const LIMITS: [(Resource, u64); 7] = [
     (Resource::RLIMIT_SIGPENDING, 16_384),
 ];
 
-/// All input of init, made by the spawner before the clone.
+/// All input of init, prepared by the spawner before the clone.
 #[derive(Debug)]
 pub(crate) struct Plan {
     pub(crate) trees: Trees,
@@ -125,7 +125,7 @@ pub(super) fn fail(socket: &OwnedFd, step: String, errno: i32) -> ! {
 }
 
 pub(super) fn report(socket: &OwnedFd, message: &InitReport) {
-    // The report cannot reach a spawner that has ended. PDEATHSIG then ends this process.
+    // The report cannot reach a spawner that has exited. PDEATHSIG then terminates this process.
     let _ = sys::net::send(socket, &encode(message), &[]);
 }
 
@@ -153,7 +153,7 @@ fn build(plan: &Plan, socket: &OwnedFd) -> Result<(), StepError> {
     redirect(plan)
 }
 
-/// Gives up every privilege that a function must not have.
+/// Drops every privilege that a function must not have.
 pub(super) fn surrender(plan: &Plan, socket: &OwnedFd) -> Result<(), StepError> {
     access::confine(plan.trees.writable())?;
     // This cannot come earlier. The spawner of many sandboxes passes on more descriptors than a
@@ -162,7 +162,7 @@ pub(super) fn surrender(plan: &Plan, socket: &OwnedFd) -> Result<(), StepError> 
         limit(resource, most).step(|| format!("limit {resource:?}"))?;
     }
     sys::process::drop_bounding_set().step(|| "drop the bounding set".to_owned())?;
-    // The change from uid 0 of the user namespace gives up every capability.
+    // The change from uid 0 of the user namespace drops every capability.
     become_user(SANDBOX_UID, SANDBOX_GID)?;
     prctl::set_dumpable(false).step(|| "become undumpable".to_owned())?;
     prctl::set_name(c"hearth-init").step(|| "set the process name".to_owned())?;
@@ -191,7 +191,7 @@ fn become_user(uid: u32, gid: u32) -> Result<(), StepError> {
     setresuid(uid, uid, uid).step(|| "set the user".to_owned())
 }
 
-/// Makes this process end with the spawner. This comes last, because a change of user resets the
+/// Makes this process exit with the spawner. This comes last, because a change of user resets the
 /// parent-death signal. If the spawner died before this call, the socket is closed.
 fn die_with_spawner(socket: &OwnedFd) -> Result<(), StepError> {
     prctl::set_pdeathsig(Signal::SIGKILL).step(|| "set the parent death signal".to_owned())?;
@@ -238,7 +238,7 @@ pub(super) fn prepare_program(cwd: &CStr) -> nix::Result<()> {
     chdir(cwd)
 }
 
-/// Reaps orphans until the program ends. Then init ends too, and with it all other processes.
+/// Reaps orphans until the program exits. Then init exits too, and with it all other processes.
 pub(super) fn watch(program: Pid, socket: &OwnedFd) -> ! {
     let status = loop {
         match sys::process::wait_for(None) {
@@ -252,7 +252,7 @@ pub(super) fn watch(program: Pid, socket: &OwnedFd) -> ! {
     sys::process::exit_now(0)
 }
 
-/// Returns the end that a wait status describes.
+/// Returns the exit that a wait status describes.
 pub(super) fn end_of(status: i32) -> ProgramEnd {
     if libc::WIFSIGNALED(status) {
         ProgramEnd::Signaled(libc::WTERMSIG(status))

@@ -1,4 +1,4 @@
-//! The native driver. It makes sandboxes out of Linux namespaces, cgroups and seccomp, without a
+//! The native driver. It builds sandboxes from Linux namespaces, cgroups and seccomp, without a
 //! container engine.
 //!
 //! ```text
@@ -7,9 +7,9 @@
 //!     pools: netns + listener, cgroups            (rootfs::prepare)    (rootfs::assemble, seccomp)
 //! ```
 //!
-//! The worker makes some parts beforehand (network namespaces, cgroups) and sends their descriptors
-//! to the spawner. The spawner clones the process, and init builds the sandbox from inside. For
-//! kill, freeze and limits the worker calls the kernel directly.
+//! The worker creates some parts in advance (network namespaces, cgroups) and sends their
+//! descriptors to the spawner. The spawner clones the process, and init builds the sandbox from
+//! inside. For kill, freeze and limits the worker calls the kernel directly.
 
 mod access;
 pub mod cgroup;

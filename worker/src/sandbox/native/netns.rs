@@ -36,7 +36,7 @@ pub(crate) struct Listeners {
 }
 
 impl Bound {
-    /// Watches the listeners with the async runtime of the calling task.
+    /// Registers the listeners with the async runtime of the calling task.
     pub(in crate::sandbox) fn watch(self) -> io::Result<Listeners> {
         let watch = |listener| tokio::net::TcpListener::from_std(listener).map(NetnsListener);
         let [http, https] = self.endpoint;
@@ -47,20 +47,20 @@ impl Bound {
     }
 }
 
-/// Keeps namespaces ready. A separate thread makes them, because it moves from each new namespace
+/// Keeps namespaces ready. A separate thread creates them, because it moves from each new namespace
 /// into the next. It never returns to the host's namespace.
 pub(crate) fn prebuilt(size: usize) -> io::Result<Prebuilt<Netns>> {
     Prebuilt::start("netns", size, make)
 }
 
-/// Makes a namespace and leaves the calling thread in it.
+/// Creates a namespace and leaves the calling thread in it.
 pub(in crate::sandbox) fn make() -> io::Result<Netns> {
     unshare(CloneFlags::CLONE_NEWNET)?;
     let descriptor = File::open("/proc/thread-self/ns/net")?;
     let socket = socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None)?;
     sys::net::bring_loopback_up(&socket)?;
-    // The listeners are made here and listen from the start, so that the first connection of a fast
-    // runtime is never refused.
+    // The listeners are created here and listen from the start, so that the first connection of a
+    // fast runtime is never refused.
     Ok(Netns {
         descriptor,
         listeners: Bound {
@@ -83,8 +83,8 @@ fn listen(address: &str) -> io::Result<TcpListener> {
 /// The pause before the next attempt when the worker or the host is out of descriptors or memory.
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// Whether the next call may succeed. In that case the peer closed this connection, or resources
-/// are short right now.
+/// Whether the error is transient: the peer closed this connection, or resources are temporarily
+/// short.
 fn is_passing(error: &io::Error) -> bool {
     matches!(
         error.raw_os_error(),
@@ -110,9 +110,9 @@ impl RuntimeApiListener for NetnsListener {
         loop {
             match self.0.accept().await {
                 Ok((stream, _)) => {
-                    // The worker answers in small pieces. Waiting for more data costs 40 ms
-                    // with a delayed acknowledgement. If the connection is already closed, the next
-                    // read reports it.
+                    // The worker responds in small writes. Waiting for more data costs 40 ms with a
+                    // delayed acknowledgement. If the connection is already closed, the next read
+                    // reports it.
                     let _ = stream.set_nodelay(true);
                     return Ok(Box::new(stream));
                 }

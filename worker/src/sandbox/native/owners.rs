@@ -16,7 +16,7 @@ use super::step::{Named as _, StepError};
 use crate::sandbox::sys::mount::map_owners;
 use crate::sandbox::sys::process::{Cloned, clone_process, exit_now, wait_for};
 
-/// Gives the user namespace of a process the host ids from `uid_base` on.
+/// Maps the host ids starting at `uid_base` into a process's user namespace.
 pub(super) fn write_id_maps(process: Pid, uid_base: u32) -> Result<(), StepError> {
     let map = format!("0 {uid_base} {ID_RANGE}\n");
     for name in ["uid_map", "gid_map"] {
@@ -25,13 +25,13 @@ pub(super) fn write_id_maps(process: Pid, uid_base: u32) -> Result<(), StepError
     Ok(())
 }
 
-/// Makes a user namespace with the ids of a sandbox that has no namespace of its own yet. The
-/// caller must have one thread.
+/// Creates a user namespace with the ids of a sandbox that has no namespace of its own yet. The
+/// caller must be single-threaded.
 pub(in crate::sandbox) fn make_users(uid_base: u32) -> Result<File, StepError> {
     let (ours, mut inside) = UnixStream::pair().step(|| "make a socket pair".to_owned())?;
     let cloned = clone_process(libc::CLONE_NEWUSER, None).step(|| "clone3".to_owned())?;
     let Cloned::Parent(process, _) = cloned else {
-        // The read ends when the other end of the socket closes.
+        // The read returns when the other end of the socket closes.
         drop(ours);
         let _ = inside.read(&mut [0]);
         exit_now(0)
@@ -48,7 +48,7 @@ pub(super) fn users_of(process: Pid) -> io::Result<File> {
     File::open(format!("/proc/{process}/ns/user"))
 }
 
-/// Opens the user namespace of the process behind a process descriptor.
+/// Opens the user namespace of the process behind a pidfd.
 pub(super) fn users_of_descriptor(process: BorrowedFd<'_>) -> io::Result<File> {
     let info = fs::read_to_string(format!("/proc/self/fdinfo/{}", process.as_raw_fd()))?;
     let pid = info.lines().find_map(|line| line.strip_prefix("Pid:"));
@@ -56,8 +56,8 @@ pub(super) fn users_of_descriptor(process: BorrowedFd<'_>) -> io::Result<File> {
     users_of(Pid::from_raw(pid.ok_or(io::ErrorKind::InvalidData)?))
 }
 
-/// Maps the owners of a detached tree by a user namespace. Kernels cannot do this for every file
-/// system. The files then have no owner in the sandbox, as they have without this call.
+/// Maps the owners of a detached tree through a user namespace. Kernels cannot do this for every
+/// file system. The files then have no owner in the sandbox, as they have without this call.
 pub(in crate::sandbox) fn map(tree: impl AsFd, users: impl AsFd) -> io::Result<()> {
     match map_owners(tree, users) {
         Err(error) if is_unsupported(&error) => Ok(()),

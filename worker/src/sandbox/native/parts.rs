@@ -1,4 +1,4 @@
-//! The pools of parts that the native driver makes beforehand: namespaces, cgroups and images.
+//! The pools of parts that the native driver creates in advance: namespaces, cgroups and images.
 
 use std::fs::File;
 use std::io;
@@ -25,7 +25,8 @@ const RESOLV_CONF: &str = "/etc/resolv.conf";
 #[derive(Debug)]
 pub(super) struct Parts {
     pub(super) netns: Prebuilt<Netns>,
-    /// The way to the outside network. `None` where sandboxes have the loopback device alone.
+    /// The egress path to the outside network. `None` where sandboxes have only the loopback
+    /// device.
     pub(super) egress: Option<Egress>,
     /// The pool of cgroups. `None` on a host without cgroups.
     pub(super) groups: Option<Prebuilt<OwnedGroup>>,
@@ -62,8 +63,8 @@ impl Parts {
         Ok((Some(owned), entrance))
     }
 
-    /// Returns a network namespace. If the namespace has a way out, this adds the name servers to
-    /// the request.
+    /// Returns a network namespace. If the namespace has egress, this adds the name servers to the
+    /// request.
     pub(super) async fn network(
         &self,
         spec: &SandboxSpec,
@@ -84,7 +85,7 @@ impl Parts {
         Ok(netns)
     }
 
-    /// Makes the router of an interface in a private network.
+    /// Creates the router of an interface in a private network.
     pub(super) async fn router(
         &self,
         (interface, subnet): (&Interface, &Subnet),
@@ -117,9 +118,9 @@ impl Parts {
     }
 }
 
-/// Joins a sandbox's namespace to its private network, if the sandbox has one. Adds the name servers
-/// of that network to the request. `link` is the link to that network, if it exists already. The sandbox
-/// must not run before the returned future has ended.
+/// Joins a sandbox's namespace to its private network, if the sandbox has one. Adds the name
+/// servers of that network to the request. `link` is the link to that network, if it exists
+/// already. The sandbox must not run before the returned future has completed.
 pub(super) async fn join_private(
     spec: &SandboxSpec,
     (namespace, link): (&File, Option<Box<dyn PrivateLink>>),

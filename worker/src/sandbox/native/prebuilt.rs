@@ -1,4 +1,4 @@
-//! Parts that a separate thread makes beforehand, so that a cold start finds them ready.
+//! Parts that a separate thread creates in advance, so that a cold start finds them ready.
 
 use std::fmt;
 use std::io;
@@ -7,11 +7,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use tokio::sync::{Mutex, mpsc};
 
-/// A bounded store of ready parts. The thread that fills the store ends when the store is dropped.
+/// A bounded store of ready parts. The thread that fills the store exits when the store is dropped.
 pub(crate) struct Prebuilt<T> {
     /// The results of the attempts, with their numbers.
     ready: Mutex<mpsc::Receiver<(u64, io::Result<T>)>>,
-    /// The number of attempts begun.
+    /// The number of attempts started.
     attempts: Arc<AtomicU64>,
 }
 
@@ -23,8 +23,8 @@ impl<T> fmt::Debug for Prebuilt<T> {
 
 impl<T: Send + 'static> Prebuilt<T> {
     /// Keeps `size` parts ready, and one more that waits for room in the store. A failure is stored
-    /// like a part. The next attempt follows when the failure is taken, so failures cost no more
-    /// than the demand.
+    /// like a part. The next attempt follows when the failure is taken, so failed attempts repeat
+    /// only as often as parts are requested.
     pub(crate) fn start(
         name: &str,
         size: usize,
@@ -43,8 +43,8 @@ impl<T: Send + 'static> Prebuilt<T> {
         })
     }
 
-    /// Returns a ready part, or the next one made. Failures of attempts that began before this call
-    /// are skipped, because they say nothing about the present.
+    /// Returns a ready part, or the next one created. Failures of attempts that started before this
+    /// call are skipped, because they say nothing about the current state.
     pub(crate) async fn take(&self) -> io::Result<T> {
         let before = self.attempts.load(Ordering::SeqCst);
         let mut ready = self.ready.lock().await;

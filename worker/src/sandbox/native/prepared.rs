@@ -1,5 +1,5 @@
-//! Sandboxes that are built before their owner is known, from the worker's side. Their inside is in
-//! [`super::held`].
+//! Sandboxes that are built before their owner is known, from the worker's side. The code that runs
+//! inside them is in [`super::held`].
 
 use std::fs::File;
 use std::io;
@@ -38,13 +38,13 @@ struct NativePrepared {
     listeners: Listeners,
     output: Receiver,
     control: LinuxControl,
-    /// The limits that the sandbox was made with.
+    /// The limits that the sandbox was created with.
     limits: Limits,
     /// The sandbox's user namespace.
     users: File,
     /// The sandbox's network namespace.
     network: File,
-    /// The link to a private network, if it was made beforehand.
+    /// The link to a private network, if it was created in advance.
     link: Option<Box<dyn PrivateLink>>,
     orders: AsyncFd<OwnedFd>,
 }
@@ -102,7 +102,7 @@ impl NativeDriver {
     }
 }
 
-/// Makes the socket pair for orders. Returns the worker's end and init's end.
+/// Creates the socket pair for orders. Returns the worker's end and init's end.
 fn orders() -> io::Result<(AsyncFd<OwnedFd>, OwnedFd)> {
     let kind = SockType::SeqPacket;
     let (ours, inside) = socketpair(AddressFamily::Unix, kind, None, SockFlag::SOCK_CLOEXEC)?;
@@ -194,9 +194,9 @@ fn clone(mount: &MountRequest, users: &File) -> io::Result<OwnedFd> {
     Ok(tree)
 }
 
-/// Returns the answer to an order, or `None` when the sandbox has ended. The loader sends
-/// `Started`. The socket closes once the program was executed. If a step fails, the answer is that
-/// failure.
+/// Returns the response to an order, or `None` when the sandbox has exited. The loader sends
+/// `Started`. The socket closes once the program was executed. If a step fails, the response is
+/// that failure.
 async fn answer(orders: &AsyncFd<OwnedFd>) -> Option<OrderReport> {
     let mut buffer = [0; INIT_REPORT_MAX];
     let mut started = None;

@@ -19,7 +19,7 @@ use crate::sandbox::sys;
 struct NativeProcesses(AsyncFd<OwnedFd>);
 
 impl NativeProcesses {
-    /// Makes the socket pair. Returns the worker's end and init's end.
+    /// Creates the socket pair. Returns the worker's end and init's end.
     fn make() -> io::Result<(Self, OwnedFd)> {
         let (ours, inside) = socketpair(
             AddressFamily::Unix,
@@ -72,7 +72,7 @@ impl Processes for NativeProcesses {
     }
 }
 
-/// Makes the pipe for a sandbox's output. Returns the reading end and the sandbox's own end.
+/// Creates the pipe for a sandbox's output. Returns the read end and the sandbox's own end.
 pub(super) fn output_pipe() -> io::Result<(Receiver, OwnedFd)> {
     let (read, write) = pipe2(OFlag::O_CLOEXEC)?;
     Ok((Receiver::from_owned_fd(read)?, write))

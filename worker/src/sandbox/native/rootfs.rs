@@ -1,7 +1,7 @@
 //! The file system of a sandbox.
 //!
 //! The spawner clones the trees while it still has the host's privileges ([`prepare`]). The
-//! sandbox's init puts them together in its own mount namespace ([`assemble`]). Every path of the
+//! sandbox's init assembles them in its own mount namespace ([`assemble`]). Every path of the
 //! second half is resolved *below the new root*, so that a symbolic link in a hostile image cannot
 //! lead out of it.
 
@@ -46,8 +46,8 @@ const DEVICE_LINKS: [(&str, &str); 4] = [
     ("stderr", "/proc/self/fd/2"),
 ];
 
-/// The files of `/proc` that reveal facts about the host or its other tenants. They are covered by
-/// `/dev/null`.
+/// The files of `/proc` that reveal information about the host or its other tenants. They are
+/// masked by `/dev/null`.
 pub(crate) const MASKED_FILES: [&CStr; 17] = [
     c"/proc/cmdline",
     c"/proc/config.gz",
@@ -68,7 +68,7 @@ pub(crate) const MASKED_FILES: [&CStr; 17] = [
     c"/proc/timer_list",
 ];
 
-/// The directories of `/proc` that do the same. They are covered by an empty directory.
+/// The directories of `/proc` that do the same. They are masked by an empty directory.
 pub(crate) const MASKED_DIRECTORIES: [&CStr; 6] = [
     c"/proc/acpi",
     c"/proc/asound",
@@ -99,7 +99,7 @@ pub(crate) struct Places {
     sys: CString,
     /// The directory where a new root is mounted before it becomes the root.
     stage: CString,
-    /// The covers for parts of `/proc`, as pairs of cover and covered path.
+    /// The masks for parts of `/proc`, as pairs of mask and masked path.
     masks: Rc<[(&'static CStr, &'static CStr)]>,
 }
 
@@ -157,15 +157,15 @@ impl Places {
     }
 }
 
-/// Makes a directory that every user can pass through, independent of the umask.
+/// Creates a directory that every user can traverse, independent of the umask.
 fn make_directory(path: &Path) -> Result<(), StepError> {
     fs::create_dir(path)
         .and_then(|()| fs::set_permissions(path, fs::Permissions::from_mode(0o755)))
         .step(|| format!("create {}", path.display()))
 }
 
-/// Makes the directories for control groups. Some exist only for a JVM ([`cgroup::only_mounted`]).
-/// They show the groups of others, so an empty directory covers them.
+/// Creates the directories for control groups. Some exist only for a JVM
+/// ([`cgroup::only_mounted`]). They show the groups of others, so an empty directory masks them.
 fn make_sys(sys: &Path, empty: &Path) -> Result<(), StepError> {
     let groups = sys.join("fs/cgroup");
     for directory in [sys, sys.join("fs").as_path(), groups.as_path()] {
@@ -186,7 +186,7 @@ fn make_sys(sys: &Path, empty: &Path) -> Result<(), StepError> {
     Ok(())
 }
 
-/// Returns the parts of `/proc` to be covered that this kernel has, each with its cover.
+/// Returns the parts of `/proc` to be masked that this kernel has, each with its mask.
 fn masks() -> impl Iterator<Item = (&'static CStr, &'static CStr)> {
     let files = MASKED_FILES.into_iter().map(|file| (c"/dev/null", file));
     let directories = MASKED_DIRECTORIES
@@ -214,7 +214,7 @@ pub(crate) struct Trees {
     scratch: Option<OwnedFd>,
 }
 
-/// A tree of the host, with its path in the sandbox.
+/// A host directory tree, with its path in the sandbox.
 #[derive(Debug)]
 struct Shown {
     tree: OwnedFd,
@@ -229,8 +229,8 @@ impl Trees {
         writable.map(|mount| Path::new(OsStr::from_bytes(mount.target.to_bytes())))
     }
 
-    /// Gives the files of the host's root to the root of the sandbox with this init. Call it before
-    /// the trees are attached.
+    /// Maps the files owned by the host's root user to the root user of the sandbox with this init.
+    /// Call it before the trees are attached.
     pub(super) fn map_owners(&self, init: Pid) -> Result<(), StepError> {
         let users = owners::users_of(init).step(|| "open the user namespace".to_owned())?;
         let read_only = self.mounts.iter().filter(|mount| !mount.is_writable);
@@ -291,8 +291,8 @@ pub(crate) fn prepare(
 
 /// Makes the trees the root of the calling process. Call it in a new mount namespace.
 pub(crate) fn assemble(trees: &Trees) -> Result<(), StepError> {
-    // /proc is made now and attached later. The kernel gives a user namespace a proc only while a
-    // fully visible one is mounted, which is the host's. It must not be attached before the old
+    // /proc is created now and attached later. The kernel gives a user namespace a proc only while
+    // a fully visible one is mounted, which is the host's. It must not be attached before the old
     // root is detached: `..` at the new root leads into an old root stacked on it.
     let proc = new_file_system(c"proc", ATTR_NOSUID | ATTR_NODEV | ATTR_NOEXEC)
         .step(|| "make /proc".to_owned())?;
@@ -312,7 +312,7 @@ pub(crate) fn assemble(trees: &Trees) -> Result<(), StepError> {
         plain | MsFlags::MS_NOEXEC,
         &format!("size={SHM_MIB}m,mode=1777"),
     )?;
-    // `/tmp` must allow programs, because AWS's Java client unpacks a library there and loads it.
+    // `/tmp` must allow execution, because AWS's Java client unpacks a library there and loads it.
     if let Some(scratch) = &trees.scratch {
         attach_tree(scratch, c"/tmp").step(|| "attach /tmp".to_owned())?;
     } else {

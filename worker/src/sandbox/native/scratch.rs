@@ -5,7 +5,7 @@
 //! absent from many kernels.
 //!
 //! One descriptor keeps everything alive. When it and the sandbox's mount are closed, the kernel
-//! frees the loop device and the file, also after a crash of the worker.
+//! frees the loop device and the file, even after a crash of the worker.
 
 use std::fs::{self, File, OpenOptions, Permissions};
 use std::io;
@@ -23,18 +23,18 @@ use super::prebuilt::Prebuilt;
 use crate::sandbox::sys;
 use crate::sandbox::sys::mount::{ATTR_NODEV, ATTR_NOSUID};
 
-/// The size that AWS gives by default. Images of this size are made beforehand.
-/// ("The default value is 512, but can be any whole number between 512 and 10,240 MB",
+/// The size that AWS gives by default. Images of this size are created in advance. ("The default
+/// value is 512, but can be any whole number between 512 and 10,240 MB",
 /// <https://docs.aws.amazon.com/lambda/latest/api/API_EphemeralStorage.html>.)
 const COMMON_MIB: u32 = 512;
 
 /// The smallest image. ext4 needs some room for itself.
 const SMALLEST_MIB: u32 = 8;
 
-/// The extension of the files in which images are made.
+/// The extension of the files in which images are created.
 const EXTENSION: &str = "img";
 
-/// The number of attempts to take a loop device. Another process can take the free device first.
+/// The number of attempts to acquire a loop device. Another process can take the free device first.
 const LOOP_ATTEMPTS: u32 = 32;
 
 /// The pool of images for `/tmp`.
@@ -45,7 +45,7 @@ pub(in crate::sandbox) struct ScratchPool {
 }
 
 impl ScratchPool {
-    /// Makes one image as a test, then keeps `size` images of the common size ready.
+    /// Creates one image as a test, then keeps `size` images of the common size ready.
     pub(in crate::sandbox) fn start(directory: &Path, size: usize) -> io::Result<Self> {
         let builder = Arc::new(ImageBuilder::open(directory)?);
         drop(builder.make(COMMON_MIB)?);
@@ -74,8 +74,8 @@ impl ScratchPool {
     }
 }
 
-/// Removes the images that have a name. An image has a name only while it is made, so these are
-/// from a worker that crashed at that moment.
+/// Removes the images that have a name. An image has a name only while it is being created, so
+/// these are from a worker that crashed at that moment.
 fn remove_leftovers(directory: &Path) -> io::Result<()> {
     for entry in fs::read_dir(directory)? {
         let path = entry?.path();
@@ -133,7 +133,7 @@ impl ImageBuilder {
     }
 }
 
-/// Makes a sparse file that keeps its name only until `prepare` ends.
+/// Creates a sparse file that keeps its name only until `prepare` returns.
 fn unnamed(
     path: &Path,
     size_mib: u32,

@@ -18,7 +18,7 @@ pub(crate) use oci::oci_profile;
 
 use calls::{ALLOWED, ALLOWED_HERE, DENIED, DENIED_HERE, LAST_KNOWN, PRETENDED};
 
-/// The flags of `clone` that make a namespace.
+/// The flags of `clone` that create a namespace.
 const NAMESPACE_FLAGS: u32 = (libc::CLONE_NEWNS
     | libc::CLONE_NEWCGROUP
     | libc::CLONE_NEWUTS
@@ -28,10 +28,10 @@ const NAMESPACE_FLAGS: u32 = (libc::CLONE_NEWNS
     | libc::CLONE_NEWNET)
     .cast_unsigned();
 
-/// The socket families that a function can use. The others (packet, vsock, crypto...) give
+/// The socket families that a function can use. The others (packet, vsock, crypto...) return
 /// `EAFNOSUPPORT`.
 ///
-/// Netlink is allowed for `NETLINK_ROUTE` alone, with which C libraries list interfaces. The other
+/// Netlink is allowed only for `NETLINK_ROUTE`, with which C libraries list interfaces. The other
 /// netlink families (netfilter, audit, crypto...) are a large attack surface of the kernel, and
 /// functions do not need them.
 const FAMILIES: [libc::c_int; 3] = [libc::AF_UNIX, libc::AF_INET, libc::AF_INET6];
@@ -65,11 +65,11 @@ enum Verdict {
     Refuse(i32),
     /// Allows `clone` without new namespaces.
     Clone,
-    /// Reports success without doing the call.
+    /// Reports success without performing the call.
     Pretend,
     /// Allows `socket` and `socketpair` for [`FAMILIES`], and for the routing family of netlink.
     Socket,
-    /// Allows `ioctl`, but no request that types into a terminal.
+    /// Allows `ioctl`, but no request that injects input into a terminal.
     Ioctl,
 }
 
@@ -100,7 +100,7 @@ fn verdict_of_each_listed_call() -> BTreeMap<u32, Verdict> {
     verdicts
 }
 
-/// Returns the runs of call numbers with the same verdict. Each entry holds from its number up to
+/// Returns the runs of call numbers with the same verdict. Each entry applies from its number up to
 /// the next entry's.
 fn ranges() -> Vec<(u32, Verdict)> {
     let listed = verdict_of_each_listed_call();
@@ -239,7 +239,7 @@ mod tests {
                 None => ERRNO | libc::ENOSYS.cast_unsigned(),
                 Some(Verdict::Refuse(errno)) => ERRNO | errno.cast_unsigned(),
                 Some(Verdict::Pretend) => ERRNO,
-                // Argument 0 is 2, which means AF_INET or harmless clone flags. Argument 1 is no
+                // Argument 0 is 2, which means AF_INET or harmless clone flags. Argument 1 is not a
                 // terminal request.
                 Some(_) => ALLOW,
             };

@@ -37,7 +37,7 @@ impl Slots {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).limit as usize
     }
 
-    /// Takes a slot. Returns `None` when all are in use.
+    /// Acquires a slot. Returns `None` when all are in use.
     pub(in crate::sandbox) fn take(&self) -> Option<Slot> {
         let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let number = match state.free.pop_first() {

@@ -1,15 +1,15 @@
-//! The spawner: a small single-threaded process that makes sandboxes for the worker.
+//! The spawner: a small single-threaded process that creates sandboxes for the worker.
 //!
 //! There are two reasons for a separate process. The cost of a fork grows with the memory of the
 //! parent. And a process with threads cannot enter a mount namespace.
 //!
 //! The worker starts its own executable again (`hearth __spawner`), with one end of a
-//! `SOCK_SEQPACKET` pair as standard input. `main` must call [`main`] before it makes any thread.
+//! `SOCK_SEQPACKET` pair as standard input. `main` must call [`main`] before it creates any thread.
 //!
-//! The spawner ends when that socket closes, which the kernel does when the worker dies for any
+//! The spawner exits when that socket closes, which the kernel does when the worker dies for any
 //! reason. A parent death signal would do harm instead, because it follows the *thread* that
 //! started the spawner. Each init requests a parent death signal from the spawner, so all sandboxes
-//! end with it.
+//! terminate with it.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -48,7 +48,7 @@ use crate::sandbox::sys::process::Cloned;
 /// The event number of the worker's socket. Sandboxes are numbered from 1.
 const WORKER: u64 = 0;
 
-/// The most events taken from the kernel at once.
+/// The maximum number of events read from the kernel at once.
 const EVENTS: usize = 64;
 
 /// Runs the spawner on the socket that is standard input. Returns the exit code of the process.
@@ -102,10 +102,10 @@ fn serve() -> Result<(), StepError> {
     }
 }
 
-/// Prepares the spawner. Returns `None` if the worker ended before its first message.
+/// Prepares the spawner. Returns `None` if the worker exited before its first message.
 fn prepare(worker: &OwnedFd) -> Result<Option<Spawner>, StepError> {
-    // Signals for the worker (from a terminal or an init system) must not end its sandboxes while
-    // it drains.
+    // Signals for the worker (from a terminal or an init system) must not terminate its sandboxes
+    // while it drains.
     let mut ignored = SigSet::empty();
     ignored.extend([
         Signal::SIGINT,
@@ -169,8 +169,8 @@ fn prepare(worker: &OwnedFd) -> Result<Option<Spawner>, StepError> {
     }))
 }
 
-/// Gives the output pipe to the sandbox's user. A program may open its own output again as
-/// /dev/stderr, and the kernel then checks the pipe's owner.
+/// Transfers ownership of the output pipe to the sandbox's user. A program may open its own output
+/// again as /dev/stderr, and the kernel then checks the pipe's owner.
 fn give_away(output: &OwnedFd, uid_base: u32) -> Result<(), StepError> {
     let (uid, gid) = (uid_base + SANDBOX_UID, uid_base + SANDBOX_GID);
     fchown(output, Some(Uid::from_raw(uid)), Some(Gid::from_raw(gid)))
@@ -198,12 +198,12 @@ struct Child {
     pidfd: OwnedFd,
     socket: OwnedFd,
     phase: Phase,
-    /// Whether init closed its socket and the end of its process is awaited.
+    /// Whether init closed its socket and its exit is awaited.
     closing: bool,
 }
 
 /// The phase of a sandbox: `Starting -> Running(None) -> Running(Some)` or `Starting -> Failed`.
-/// The end of init's process ends every phase.
+/// Init's exit ends every phase.
 #[derive(Debug)]
 enum Phase {
     Starting,
@@ -237,7 +237,7 @@ impl Spawner {
             .step(|| "reply to the worker".to_owned())
     }
 
-    /// Handles a message of the worker. Returns false when the worker has ended.
+    /// Handles a message from the worker. Returns false when the worker has exited.
     fn on_worker(&mut self) -> Result<bool, StepError> {
         let received = sys::net::receive(&self.worker, &mut self.buffer);
         let (length, descriptors) = received.step(|| "receive".to_owned())?;
@@ -289,8 +289,8 @@ impl Spawner {
             .step(|| "enter the network namespace".to_owned())?;
         let cloned = clone_init(request.uid_base, cgroup.as_ref().map(AsFd::as_fd));
         if let Ok(Cloned::Child) = cloned {
-            // Init must not hold the spawner's end itself, or it would never notice the end of the
-            // spawner.
+            // Init must not hold the spawner's end itself, or it would never notice that the
+            // spawner has exited.
             drop(socket);
             init::run(plan, inside)
         }
@@ -318,7 +318,7 @@ impl Spawner {
     }
 
     /// Writes the id maps, which determine the owners of files. Then watches the child and lets it
-    /// go on.
+    /// continue.
     fn release(&mut self, child: &Child, trees: &Trees, uid_base: u32) -> Result<(), StepError> {
         owners::write_id_maps(child.pid, uid_base)?;
         trees.map_owners(child.pid)?;
@@ -395,7 +395,7 @@ impl Spawner {
         Ok((plan, netns, cgroup))
     }
 
-    /// Handles a report of init, or its end.
+    /// Handles a report from init, or its exit.
     fn on_child(&mut self, serial: u64) -> Result<(), StepError> {
         let Some(child) = self.children.get_mut(&serial) else {
             return Ok(());
@@ -405,7 +405,7 @@ impl Spawner {
         }
         let mut buffer = [0; INIT_REPORT_MAX];
         // An error here (a truncated message) can only come from a broken init, and is treated as
-        // its end.
+        // its exit.
         let length = sys::net::receive(&child.socket, &mut buffer).map_or(0, |(length, _)| length);
         if length == 0 {
             return Self::await_end(&self.epoll, child, serial);
@@ -434,11 +434,11 @@ impl Spawner {
         }
     }
 
-    /// Waits for the end of init, which closed its socket. Init is dying, and with it everything in
-    /// its pid namespace. That takes a while when much memory is to be freed, so the end is awaited
-    /// together with all other events.
+    /// Waits for the exit of init, which closed its socket. Init is dying, and with it everything
+    /// in its pid namespace. That takes a while when much memory is to be freed, so the exit is
+    /// awaited together with all other events.
     fn await_end(epoll: &Epoll, child: &mut Child, serial: u64) -> Result<(), StepError> {
-        // The signal is not needed when init exits by itself, but it guarantees the end.
+        // The signal is not needed when init exits by itself, but it guarantees termination.
         sys::process::signal_process(&child.pidfd, libc::SIGKILL)
             .step(|| "kill init".to_owned())?;
         child.closing = true;
@@ -451,18 +451,18 @@ impl Spawner {
             .step(|| "watch init's end".to_owned())
     }
 
-    /// Handles the end of init, which is a zombie now. The sandbox has no other process.
+    /// Handles the exit of init, which is a zombie now. The sandbox has no other process.
     fn on_end(&mut self, serial: u64) -> Result<(), StepError> {
         let Some(child) = self.children.remove(&serial) else {
             return Ok(());
         };
-        // The worker's copy of the descriptor keeps it open, so epoll would go on reporting it.
+        // The worker's copy of the descriptor keeps it open, so epoll would keep reporting it.
         self.epoll
             .delete(&child.pidfd)
             .step(|| "unwatch init's end".to_owned())?;
         let (_, status) =
             sys::process::wait_for(Some(child.pid)).step(|| format!("reap init {}", child.pid))?;
-        // The descriptors must be closed before the worker learns of the end.
+        // The descriptors must be closed before the worker learns of the exit.
         drop((child.pidfd, child.socket));
         let key = child.key;
         let reply = match child.phase {

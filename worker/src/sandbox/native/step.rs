@@ -12,9 +12,9 @@ pub(crate) struct StepError {
     pub(crate) errno: i32,
 }
 
-/// An extension that adds the name of the failed step to an error.
+/// An extension trait that adds the name of the failed step to an error.
 pub(crate) trait Named<T> {
-    /// Names the step. The text is made only on failure.
+    /// Names the step. The text is built only on failure.
     fn step(self, name: impl FnOnce() -> String) -> Result<T, StepError>;
 }
 

@@ -1,8 +1,8 @@
 //! The init of a sandbox with extensions. It starts the extensions, then the runtime when the
-//! worker orders it. It reports the end of each process to the worker.
+//! worker orders it. It reports the exit of each process to the worker.
 //!
-//! Unlike [`super::init`]'s usual watch it does not end with the runtime. The extensions still have
-//! work to do, and the worker decides for how long.
+//! Unlike [`super::init`]'s usual watch it does not exit with the runtime. The extensions still
+//! have work to do, and the worker decides for how long.
 
 use std::ffi::CString;
 use std::os::fd::{AsFd, OwnedFd};
@@ -18,7 +18,7 @@ use super::wire::{Command, INIT_REPORT_MAX, InitReport, ProcessReport, encode};
 use crate::sandbox::driver::Process;
 use crate::sandbox::sys;
 
-/// The additional input for a sandbox with extensions, made by the spawner before the clone.
+/// The additional input for a sandbox with extensions, prepared by the spawner before the clone.
 #[derive(Debug)]
 pub(crate) struct Supervised {
     pub(crate) programs: Vec<CString>,
@@ -106,7 +106,7 @@ impl Supervisor<'_> {
         }
     }
 
-    /// Reports to the worker. Errors are ignored: the end of the worker also ends the spawner, and
+    /// Reports to the worker. Errors are ignored: when the worker exits, so does the spawner, and
     /// then this process.
     fn report(&self, message: &ProcessReport) {
         let _ = sys::net::send(&self.worker, &encode(message), &[]);
@@ -155,18 +155,18 @@ impl Supervisor<'_> {
                 }
             }
             (Ok(Command::KillRuntime), Some((pid, _))) => {
-                // The signal goes to the process group that the runtime leads. The group may be
-                // ending already.
+                // The signal goes to the process group that the runtime leads. The group may
+                // already be exiting.
                 let _ = kill(Pid::from_raw(-pid.as_raw()), Signal::SIGKILL);
             }
-            // The runtime runs already, or has ended. There is nothing to do.
+            // The runtime is already running, or has exited. There is nothing to do.
             (Ok(Command::StartRuntime), Some(_))
             | (Ok(Command::KillRuntime), None)
             | (Err(_), _) => {}
         }
     }
 
-    /// Reaps all processes that ended, with the orphans.
+    /// Reaps all processes that exited, including orphans.
     fn reap(&mut self) {
         while let Ok(Some((pid, status))) = sys::process::reap() {
             let Some(place) = self.running.iter().position(|(running, _)| *running == pid) else {

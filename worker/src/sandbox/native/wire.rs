@@ -9,17 +9,17 @@ use serde::{Deserialize, Serialize};
 
 use crate::sandbox::driver::Process;
 
-/// The longest message in bytes. The environment of a function is at most 4 KiB, and a layer list
-/// is short. The value is below the default send buffer of a unix socket (208 KiB), into which a
-/// packet must fit.
+/// The maximum message size in bytes. The environment of a function is at most 4 KiB, and a layer
+/// list is short. The value is below the default send buffer of a unix socket (208 KiB), into which
+/// a packet must fit.
 pub(crate) const MESSAGE_MAX: usize = 128 * 1024;
 
-/// A request of the worker.
+/// A request from the worker.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Request {
     /// The first message. The directories `dev` and `stage` below `state_dir` are the spawner's.
     Configure { state_dir: String },
-    /// The request to make a sandbox. Its descriptors come in this order:
+    /// The request to create a sandbox. Its descriptors come in this order:
     /// - the network namespace
     /// - the output pipe
     /// - the `tasks` files to join
@@ -30,7 +30,7 @@ pub(crate) enum Request {
     Start(Box<StartRequest>),
 }
 
-/// The description of one sandbox, checked by the driver.
+/// The description of one sandbox, validated by the driver.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct StartRequest {
     /// The key of the sandbox in replies.
@@ -74,8 +74,8 @@ pub(crate) struct Order {
     pub(crate) targets: Vec<String>,
 }
 
-/// The answer to an [`Order`]. The loader answers `Started` when its part is done, or the failure
-/// of its part. The program's failure follows if it cannot be executed.
+/// The response to an [`Order`]. The loader responds with `Started` when its part is done, or the
+/// failure of its part. The program's failure follows if it cannot be executed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum OrderReport {
     Started,
@@ -100,19 +100,19 @@ impl MountRequest {
     }
 }
 
-/// An answer or report of the spawner.
+/// A response or report from the spawner.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Reply {
     /// The spawner is configured.
     Ready,
     /// The spawner cannot work at all.
     Unusable { step: String, errno: i32 },
-    /// The program was executed. The init's pid descriptor comes along.
+    /// The program was executed. The init's pid descriptor is attached.
     Started { key: u64 },
     /// The start failed. No process runs and nothing is left.
     Failed { key: u64, failure: Failure },
-    /// A started sandbox has ended. `None` means that init was killed and could not report the
-    /// program's end.
+    /// A started sandbox has exited. `None` means that init was killed and could not report the
+    /// program's exit.
     Exited { key: u64, end: Option<ProgramEnd> },
 }
 
@@ -125,14 +125,14 @@ pub(crate) enum Failure {
     Setup { step: String, errno: i32 },
 }
 
-/// The end of the program.
+/// How the program exited.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum ProgramEnd {
     Exited(i32),
     Signaled(i32),
 }
 
-/// A message of a sandbox's init to the spawner.
+/// A message from a sandbox's init to the spawner.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum InitReport {
     Started,
@@ -140,7 +140,7 @@ pub(crate) enum InitReport {
     Ended(ProgramEnd),
 }
 
-/// A command of the worker to the init of a sandbox with extensions. It does not pass through the
+/// A command from the worker to the init of a sandbox with extensions. It does not pass through the
 /// spawner.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Command {
@@ -148,14 +148,15 @@ pub(crate) enum Command {
     KillRuntime,
 }
 
-/// A message of the init of a sandbox with extensions to the worker.
+/// A message from the init of a sandbox with extensions to the worker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum ProcessReport {
     ExecFailed(Process, i32),
     Ended(Process, ProgramEnd),
 }
 
-/// The longest [`InitReport`], [`Command`] and [`ProcessReport`] in bytes. Step names are short.
+/// The maximum size of an [`InitReport`], [`Command`] and [`ProcessReport`] in bytes. Step names
+/// are short.
 pub(crate) const INIT_REPORT_MAX: usize = 1024;
 
 /// Serialises a message.

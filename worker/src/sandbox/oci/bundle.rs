@@ -15,7 +15,7 @@ use crate::sandbox::native::rootfs::{MASKED_DIRECTORIES, MASKED_FILES, SHM_MIB};
 use crate::sandbox::native::seccomp::oci_profile;
 use crate::sandbox::native::wire::Failure;
 
-/// The version of the specification in the file. Every runtime of the last years reads it.
+/// The version of the specification in the file. Every recent runtime reads it.
 const OCI_VERSION: &str = "1.0.2";
 
 /// The paths of a sandbox's parts on the host, inside the shim's mount namespace.
@@ -93,7 +93,7 @@ fn mounts(request: &ShimRequest, places: &Places) -> Vec<Value> {
             &["nosuid", "nodev", "noexec", "mode=1777", &shm],
         ),
     ];
-    // A kernel that the runtime brings has no more memory than the sandbox anyway, so it needs no
+    // A kernel that the runtime provides has no more memory than the sandbox anyway, so it needs no
     // `/sys`.
     if !request.start.groups.is_empty() && request.runtime.exit_status == ExitSource::Process {
         let options = ["nosuid", "nodev", "noexec", "ro"];
@@ -121,7 +121,8 @@ fn mounts(request: &ShimRequest, places: &Places) -> Vec<Value> {
 }
 
 /// Returns the failure that a runtime's log describes. Runtimes have no error code for a program
-/// that cannot be executed. They only pass on the text of the kernel or of Go's `exec.LookPath`.
+/// that cannot be executed. They only forward the message from the kernel or of Go's
+/// `exec.LookPath`.
 pub(super) fn failure(step: &str, log: &str, program: &str) -> Failure {
     let messages = errors(log);
     let is_about_program = |message: &&String| {
@@ -155,11 +156,11 @@ pub(super) fn is_running(state: &[u8]) -> bool {
     matches!(state["status"].as_str(), Some("running" | "stopped"))
 }
 
-/// The most characters of a runtime's message that are passed on.
+/// The maximum number of characters of a runtime's message that are forwarded.
 const MESSAGE_MAX: usize = 300;
 
-/// Returns the errors of a log. The log has JSON objects one after the other, with or without
-/// newlines between them. Any other log is returned as it is.
+/// Returns the errors of a log. The log has concatenated JSON objects, with or without newlines
+/// between them. Any other log is returned as it is.
 fn errors(log: &str) -> Vec<String> {
     let entries = serde_json::Deserializer::from_str(log).into_iter::<Value>();
     let errors: Vec<String> = entries

@@ -30,8 +30,8 @@ impl OciConfig {
     /// Returns the number of processes and threads that a sandbox needs on the host, so that its
     /// program can have `pids` of its own.
     ///
-    /// Where the runtime brings a kernel, that kernel lives in the sandbox's group too. It has a
-    /// thread of the host for each thread of the program, and dies when it gets no more.
+    /// Where the runtime provides its own kernel, that kernel lives in the sandbox's group too. It
+    /// has a host thread for each thread of the program, and dies when it cannot create more.
     pub(super) fn host_pids(&self, pids: u32) -> u32 {
         match self.exit_status {
             ExitSource::Process => pids,
@@ -51,7 +51,7 @@ pub enum ExitSource {
     /// The process in the pid file is the program (runc, crun).
     #[default]
     Process,
-    /// The process is the sandbox's kernel. The subcommand `run` stays until the end and exits with
-    /// the status (runsc).
+    /// The process is the sandbox's kernel. The subcommand `run` keeps running until the program
+    /// exits and exits with the status (runsc).
     Run,
 }

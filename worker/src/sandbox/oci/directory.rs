@@ -1,5 +1,5 @@
 //! The directories of bundles on the host: their permissions, and the removal of those from an
-//! earlier life.
+//! earlier worker process.
 
 use std::fs::{self, File, OpenOptions, Permissions};
 use std::io::{self, Write as _};
@@ -14,18 +14,18 @@ use crate::sandbox::sys::mount::{attach_tree, clone_tree};
 /// The file that lists the mounts that the calling thread sees.
 const MOUNTS: &str = "/proc/thread-self/mountinfo";
 
-/// Makes a directory that only root can list. The users of sandboxes have no account on the host,
-/// and can only pass through to their roots.
+/// Creates a directory that only root can list. The users of sandboxes have no account on the host,
+/// and can only traverse it to reach their roots.
 pub(super) fn make(directory: &Path) -> io::Result<()> {
     fs::create_dir_all(directory)?;
     fs::set_permissions(directory, Permissions::from_mode(0o711))
 }
 
 /// Does the same as [`make`], and removes the directory's contents. A worker that is killed
-/// together with its shims leaves the bundles of its sandboxes.
+/// together with its shims leaves behind the bundles of its sandboxes.
 ///
-/// Only the shims could see the mounts in these bundles. If something is mounted there all the
-/// same, nothing is removed. Blocks.
+/// Only the shims could see the mounts in these bundles. If something is still mounted there,
+/// nothing is removed. Blocks.
 pub(super) fn make_empty(directory: &Path) -> io::Result<()> {
     make(directory)?;
     // The kernel lists canonical paths.
@@ -35,7 +35,7 @@ pub(super) fn make_empty(directory: &Path) -> io::Result<()> {
     }
     for bundle in fs::read_dir(directory)? {
         match fs::remove_dir_all(bundle?.path()) {
-            // The shim of this bundle still lives and removed the bundle first.
+            // The shim of this bundle is still running and removed the bundle first.
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             other => other?,
         }
@@ -43,8 +43,8 @@ pub(super) fn make_empty(directory: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Mounts a directory (or file) at `place`, which this makes. Files of the host's root belong to
-/// the root of `users` there.
+/// Mounts a directory (or file) at `place`, which is created. There, files owned by the host's root
+/// user belong to the root user of `users`.
 pub(super) fn show(
     source: &Path,
     place: &Path,
@@ -66,8 +66,8 @@ pub(super) fn show(
         .step(|| format!("attach {}", place.display()))
 }
 
-/// Whether something is mounted below a directory, by lines of `id parent dev root MOUNTPOINT ...`
-/// (proc(5)).
+/// Whether something is mounted below a directory, according to lines of `id parent dev root
+/// MOUNTPOINT ...` (proc(5)).
 fn has_mounts(mountinfo: &str, directory: &Path) -> bool {
     let mut written = directory.to_string_lossy().into_owned();
     for (character, escape) in [

@@ -28,18 +28,18 @@ use crate::sandbox::native::wire::{
 };
 use crate::sandbox::sys;
 
-/// The time limit for a start. A start that takes longer is broken: a shim gives up a call of the
-/// runtime after 30 s, and there are two calls.
+/// The time limit for a start. A start that takes longer is broken: a shim abandons a runtime call
+/// after 30 s, and there are two calls.
 const START_DEADLINE: Duration = Duration::from_secs(70);
 
-/// The time limit for a shim's cleanup. Then the worker kills the shim, and the worker's next life
+/// The time limit for a shim's cleanup. Then the worker kills the shim, and the next worker process
 /// removes its group.
 const CLEAR_DEADLINE: Duration = Duration::from_secs(40);
 
 /// The search path for programs that runtimes may need (mkfs, ip...).
 const PATH: &str = "/usr/sbin:/usr/bin:/sbin:/bin:/usr/local/sbin:/usr/local/bin";
 
-/// A driver that makes sandboxes with one OCI runtime.
+/// A driver that creates sandboxes with one OCI runtime.
 #[derive(Debug)]
 pub struct OciDriver {
     runtime: OciConfig,
@@ -51,9 +51,9 @@ pub struct OciDriver {
 }
 
 impl OciDriver {
-    /// Returns a driver that makes sandboxes with `runtime`, out of parts of `native`. `state_dir`
-    /// is for this driver alone. Leftovers from an earlier life of the worker are removed. The
-    /// sandboxes of that life ended when `native` was opened. Blocks for a moment.
+    /// Returns a driver that creates sandboxes with `runtime`, from the parts of `native`.
+    /// `state_dir` is exclusive to this driver. Leftovers from an earlier worker process are
+    /// removed. That process's sandboxes were terminated when `native` was opened. Blocks briefly.
     ///
     /// # Errors
     /// [`DriverError::Unsupported`] if the runtime's program does not exist.
@@ -82,7 +82,7 @@ impl OciDriver {
     }
 
     /// Mounts the certificate of the endpoint. A runtime with a kernel of its own has a `/dev` in
-    /// which no file can be mounted, so its functions do not hear of the certificate.
+    /// which no file can be mounted, so its functions are not given the certificate.
     fn give_certificate(&self, request: &mut StartRequest) {
         if self.runtime.exit_status == ExitSource::Process {
             request.mounts.push(self.native.certificate());
@@ -154,8 +154,8 @@ impl OciDriver {
             slot,
         };
         let (answer, answered) = oneshot::channel();
-        // A separate task runs until the shim ends. If the caller stops waiting, the task still
-        // ends the new sandbox in order.
+        // A separate task runs until the shim exits. If the caller stops waiting, the task still
+        // shuts the new sandbox down cleanly.
         tokio::spawn(started.run(program, answer));
         let control = answered.await.map_err(|_| DriverError::Closed)??;
         Ok(StartedSandbox {
@@ -192,17 +192,17 @@ fn setup(step: &str) -> impl FnOnce(io::Error) -> DriverError {
     |source| DriverError::Setup { step, source }
 }
 
-/// A sandbox that is being made, and later runs.
+/// A sandbox that is being created, and later runs.
 struct Started {
     shim: Child,
     socket: Arc<AsyncFd<OwnedFd>>,
     sandbox: Arc<Sandbox>,
-    /// The slot, released once the shim has ended.
+    /// The slot, released once the shim has exited.
     slot: Slot,
 }
 
 impl Started {
-    /// Runs the sandbox. Answers once the program was executed, and returns when nothing is left.
+    /// Runs the sandbox. Responds once the program was executed, and returns when nothing is left.
     async fn run(
         self,
         program: String,
@@ -212,8 +212,8 @@ impl Started {
             Ok(()) => {
                 let killer = Shim(Arc::clone(&self.socket));
                 let control = self.sandbox.on_started(Box::new(killer));
-                // The caller may have stopped waiting. The control is then dropped, which kills the
-                // sandbox.
+                // The caller may have stopped waiting. The control handle is then dropped, which
+                // kills the sandbox.
                 let _ = answer.send(Ok(control));
                 self.keep().await;
             }
@@ -244,17 +244,17 @@ impl Started {
     async fn keep(self) {
         let end = match receive(&self.socket).await {
             Ok(Some(InitReport::Ended(end))) => Some(end),
-            // The shim was killed. The processes that it left end with its group.
+            // The shim was killed. The processes that it left are killed with its group.
             Ok(_) | Err(_) => None,
         };
         self.end(end).await;
     }
 
-    /// Records the sandbox's end, then makes the shim clean up.
+    /// Records the sandbox's exit, then makes the shim clean up.
     async fn end(mut self, end: Option<ProgramEnd>) {
         let group = self.sandbox.on_end(end);
-        // The killer can hold the socket for as long as the control lives. So this ends the
-        // connection instead of dropping it.
+        // The killer can hold the socket for as long as the control handle lives. So this shuts
+        // down the connection instead of dropping it.
         let raw = std::os::fd::AsRawFd::as_raw_fd(self.socket.get_ref());
         let _ = nix::sys::socket::shutdown(raw, nix::sys::socket::Shutdown::Write);
         let ended = tokio::time::timeout(CLEAR_DEADLINE, self.shim.wait()).await;
@@ -274,7 +274,7 @@ impl Started {
     }
 }
 
-/// Returns the next report, or `None` when the shim has ended.
+/// Returns the next report, or `None` when the shim has exited.
 async fn receive(socket: &AsyncFd<OwnedFd>) -> io::Result<Option<InitReport>> {
     let mut buffer = vec![0; INIT_REPORT_MAX];
     loop {
@@ -304,7 +304,7 @@ impl Killer for Shim {
 
     fn kill(&self) -> io::Result<()> {
         match sys::net::send(self.0.get_ref(), KILL, &[]) {
-            // The shim has ended, or has many unread kill messages already.
+            // The shim has exited, or has many unread kill messages already.
             Err(error)
                 if matches!(
                     error.kind(),

@@ -1,12 +1,13 @@
-//! The shim: a small process that makes one sandbox with an OCI runtime, and stays for as long as
+//! The shim: a small process that creates one sandbox with an OCI runtime, and stays for as long as
 //! the sandbox lives.
 //!
-//! A runtime's `create` ends and leaves the program behind. So another process must be the
-//! program's parent to learn its end. It must also end the program when the worker has ended.
+//! A runtime's `create` exits and leaves the program behind. So another process must be the
+//! program's parent to observe its exit. It must also terminate the program when the worker has
+//! exited.
 //!
 //! The worker starts its own executable (`hearth __oci-shim`) with one end of a `SOCK_SEQPACKET`
-//! pair as standard input. The shim makes all mounts for the sandbox in its own mount namespace, so
-//! they end with the shim.
+//! pair as standard input. The shim creates all mounts for the sandbox in its own mount namespace,
+//! so they disappear with the shim.
 
 use std::fs;
 use std::io::{self, Write as _};
@@ -36,7 +37,7 @@ use crate::sandbox::native::wire::{Failure, InitReport, MESSAGE_MAX, ProgramEnd,
 use crate::sandbox::sys;
 use crate::sandbox::sys::mount::{ATTR_NODEV, ATTR_NOSUID, ATTR_RDONLY, attach_tree};
 
-/// The time limit for one call of the runtime. A virtual machine boots within it.
+/// The time limit for one runtime call. A virtual machine boots within it.
 const CALL_DEADLINE: Duration = Duration::from_secs(30);
 
 /// The time between two checks of a running call. It is short compared with a call, which takes
@@ -59,7 +60,7 @@ fn serve() -> Result<(), StepError> {
     let socket = nix::fcntl::fcntl(io::stdin(), nix::fcntl::FcntlArg::F_DUPFD_CLOEXEC(3))
         .step(|| "take the socket".to_owned())?;
     let socket = Arc::new(sys::process::adopt(socket));
-    // Signals of a terminal are for the worker, which ends its sandboxes in order.
+    // Terminal signals are for the worker, which shuts its sandboxes down cleanly.
     let _ = setsid();
     let mut buffer = vec![0; MESSAGE_MAX];
     let (length, descriptors) =
@@ -84,7 +85,7 @@ fn serve() -> Result<(), StepError> {
     let orders = listen(Arc::clone(&socket), Arc::clone(&shim))?;
     let end = shim.await_end(waiter);
     report(&socket, &InitReport::Ended(end))?;
-    // The worker reads the group's counters now. An error means that the worker has ended.
+    // The worker reads the group's counters now. An error means that the worker has exited.
     let _ = orders.recv();
     shim.clear();
     Ok(())
@@ -92,14 +93,14 @@ fn serve() -> Result<(), StepError> {
 
 fn report(socket: &OwnedFd, message: &InitReport) -> Result<(), StepError> {
     match sys::net::send(socket, &encode(message), &[]) {
-        // A worker that has ended needs no report.
+        // A worker that has exited needs no report.
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
         other => other.step(|| "report to the worker".to_owned()),
     }
 }
 
-/// Reads the worker's messages. Kills the sandbox on each message and at the end of the connection.
-/// The channel reports that end.
+/// Reads the worker's messages. Kills the sandbox on each message and when the connection closes.
+/// The channel reports the close.
 fn listen(socket: Arc<OwnedFd>, shim: Arc<Shim>) -> Result<Receiver<()>, StepError> {
     let (closed, is_closed) = channel();
     let hear = move || {
@@ -127,7 +128,7 @@ fn setup(error: StepError) -> Failure {
     }
 }
 
-/// The process that Hearth waits for to learn the end of the program.
+/// The process that Hearth waits for to detect the program's exit.
 enum Waiter {
     Process(Pid),
     Run(Child),
@@ -141,7 +142,7 @@ struct Shim {
     output: Option<OwnedFd>,
     scratch: Option<OwnedFd>,
     /// The file that thaws the sandbox, and the text to write. It is opened at the start, because
-    /// its path may end with the worker.
+    /// its path may disappear with the worker.
     thaw: Option<(fs::File, String)>,
 }
 
@@ -204,7 +205,7 @@ impl Shim {
         Ok(waiter)
     }
 
-    /// Returns a call that makes the sandbox. The program inherits the output.
+    /// Returns a call that creates the sandbox. The program inherits the output.
     fn making(&mut self, subcommand: &str) -> Result<Command, Failure> {
         let mut making = self.runtime(subcommand);
         making.arg("--bundle").arg(self.directory());
@@ -216,7 +217,7 @@ impl Shim {
         Ok(making)
     }
 
-    /// Makes and starts a sandbox with a runtime that leaves the program as an ordinary process.
+    /// Creates and starts a sandbox with a runtime that leaves the program as an ordinary process.
     /// This process becomes a child of the shim.
     fn create_and_start(&mut self) -> Result<Pid, Failure> {
         prctl::set_child_subreaper(true)
@@ -231,7 +232,7 @@ impl Shim {
         Ok(pid)
     }
 
-    /// Runs a sandbox with a runtime that reports a program's end only to its own caller.
+    /// Runs a sandbox with a runtime that reports a program's exit only to its own caller.
     fn run(&mut self) -> Result<Child, Failure> {
         let mut run = self.making("run")?;
         let mut child = run
@@ -249,8 +250,8 @@ impl Shim {
                 .is_some()
             {
                 let log = self.read_log();
-                // Without an error in the log the runtime worked, and the program has ended
-                // already.
+                // Without an error in the log the runtime worked, and the program has already
+                // exited.
                 return if bundle::has_error(&log) {
                     Err(bundle::failure("run", &log, self.program()))
                 } else {
@@ -274,8 +275,9 @@ impl Shim {
         }
     }
 
-    /// Whether the runtime says that the sandbox runs. Until the runtime knows the sandbox, `state`
-    /// logs errors. They go to /dev/null, because the log must show only the errors of `run`.
+    /// Whether the runtime reports that the sandbox is running. Until the runtime knows the
+    /// sandbox, `state` logs errors. They go to /dev/null, because the log must show only the
+    /// errors of `run`.
     fn is_running(&self) -> bool {
         let said = self
             .runtime_with_log("state", Path::new("/dev/null"))
@@ -293,7 +295,7 @@ impl Shim {
         let pids = fs::read_to_string(members).step(|| format!("read {}", members.display()))?;
         for pid in pids.lines() {
             match fs::write(procs, pid) {
-                // The process ended in the meantime.
+                // The process exited in the meantime.
                 Err(error) if error.raw_os_error() == Some(libc::ESRCH) => {}
                 other => other.step(|| format!("join {}", procs.display()))?,
             }
@@ -301,7 +303,7 @@ impl Shim {
         Ok(())
     }
 
-    /// Mounts the parts where the runtime finds them. The mounts are visible to the shim alone.
+    /// Mounts the parts where the runtime finds them. The mounts are visible only to the shim.
     fn mount(&self) -> Result<Places, StepError> {
         let directory = self.directory();
         directory::make(directory).step(|| format!("create {}", directory.display()))?;
@@ -355,7 +357,7 @@ impl Shim {
         })
     }
 
-    /// Returns a call of the runtime about this sandbox. The caller can add options.
+    /// Returns a runtime command for this sandbox. The caller can add options.
     fn runtime(&self, subcommand: &str) -> Command {
         self.runtime_with_log(subcommand, &self.log())
     }
@@ -377,7 +379,7 @@ impl Shim {
         command
     }
 
-    /// Runs a call about this sandbox, which must succeed.
+    /// Runs a runtime command for this sandbox, which must succeed.
     fn call(&self, step: &str, mut command: Command) -> Result<(), Failure> {
         command.arg(&self.request.id);
         match Self::run_to_end(command) {
@@ -390,7 +392,7 @@ impl Shim {
         }
     }
 
-    /// Runs a call to its end, within the deadline. Returns whether it succeeded.
+    /// Runs a call to completion, within the deadline. Returns whether it succeeded.
     fn run_to_end(mut command: Command) -> io::Result<bool> {
         let mut child = command.spawn()?;
         let mut waited = Duration::ZERO;
@@ -417,8 +419,8 @@ impl Shim {
                         return ProgramEnd::Signaled(signal as i32);
                     }
                     Ok(_) | Err(Errno::EINTR) => {}
-                    // The process is no child of the shim. A runtime that keeps the process as its
-                    // own child needs `exit_status = "wait"`.
+                    // The process is not a child of the shim. A runtime that keeps the process as
+                    // its own child needs `exit_status = "wait"`.
                     Err(_) => return ProgramEnd::Signaled(libc::SIGKILL),
                 }
             },
@@ -430,7 +432,7 @@ impl Shim {
         }
     }
 
-    /// Kills every process of the sandbox. A process that has ended is no error. Errors are
+    /// Kills every process of the sandbox. A process that has exited is not an error. Errors are
     /// ignored, because no caller could handle them.
     fn kill(&self) {
         if let Some((file, word)) = &self.thaw {
@@ -453,7 +455,8 @@ impl Shim {
                 self.request.id
             );
         }
-        // The mounts end with this process. Their directories are removed without entering them.
+        // The mounts disappear with this process. Their directories are removed without entering
+        // them.
         let _ = fs::remove_dir_all(self.directory().join("state"));
         for entry in fs::read_dir(self.directory())
             .into_iter()
@@ -479,7 +482,8 @@ fn read_pid(file: &Path) -> Result<Pid, StepError> {
     Ok(Pid::from_raw(pid))
 }
 
-/// Returns the end that an exit status of `run` describes. Signals are encoded as shells do.
+/// Returns the program exit that an exit status of `run` describes. Signals are encoded as shells
+/// do.
 fn ended(code: i32) -> ProgramEnd {
     match code {
         129..=192 => ProgramEnd::Signaled(code - 128),

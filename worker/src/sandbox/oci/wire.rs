@@ -1,4 +1,4 @@
-//! The messages of a worker to the shim of a sandbox. The shim answers with the native driver's
+//! The messages from a worker to the shim of a sandbox. The shim responds with the native driver's
 //! [`InitReport`]s.
 //!
 //! Worker and shim are the same executable, so the format needs no versions.
@@ -19,7 +19,7 @@ pub(super) struct ShimRequest {
     pub(super) runtime: OciConfig,
     /// The name of the container.
     pub(super) id: String,
-    /// The directory of this sandbox alone. The shim makes and removes it.
+    /// This sandbox's private directory. The shim creates and removes it.
     pub(super) directory: PathBuf,
     /// The group's path below the root of each hierarchy. `None` on a host without groups.
     pub(super) group: Option<PathBuf>,
@@ -27,11 +27,11 @@ pub(super) struct ShimRequest {
     /// that it does not know.
     pub(super) join: Option<(PathBuf, PathBuf)>,
     /// The file and the text to write to it before a kill. A frozen gVisor receives no message, and
-    /// its worker may have ended.
+    /// its worker may have exited.
     pub(super) thaw: Option<(PathBuf, String)>,
     pub(super) start: StartRequest,
 }
 
-/// Every later message: the order to kill the sandbox. At the end of the connection the shim kills
+/// Every later message: the order to kill the sandbox. When the connection closes, the shim kills
 /// the sandbox and cleans up.
 pub(super) const KILL: &[u8] = b"kill";

@@ -1,4 +1,4 @@
-//! Loop devices, and the end of an ext4 file system without writing it back.
+//! Loop devices, and shutdown of an ext4 file system without writing it back.
 
 use std::fs::File;
 use std::io;
@@ -54,10 +54,10 @@ pub(crate) fn free_loop_device(control: &File) -> io::Result<i32> {
     check(unsafe { libc::ioctl(control.as_raw_fd(), LOOP_CTL_GET_FREE) })
 }
 
-/// Makes `device` show `file`, until the device is last closed. Returns `EBUSY` if another process
+/// Backs `device` with `file`, until the device is last closed. Returns `EBUSY` if another process
 /// took the device first.
 pub(crate) fn configure_loop_device(device: &File, file: &File) -> io::Result<()> {
-    // SAFETY: `LoopConfig` is plain data for which all zeroes is a value.
+    // SAFETY: `LoopConfig` is plain data for which all zeroes is a valid value.
     let mut config: LoopConfig = unsafe { std::mem::zeroed() };
     config.fd = file.as_raw_fd().cast_unsigned();
     config.info.flags = LO_FLAGS_AUTOCLEAR;
@@ -65,8 +65,8 @@ pub(crate) fn configure_loop_device(device: &File, file: &File) -> io::Result<()
     check(unsafe { libc::ioctl(device.as_raw_fd(), LOOP_CONFIGURE, &raw const config) }).map(drop)
 }
 
-/// Ends an ext4 file system at once. Data that is not on the disk yet is lost. `file` is any file
-/// or directory in it.
+/// Shuts down an ext4 file system immediately. Data that is not on the disk yet is lost. `file` is
+/// any file or directory in it.
 pub(crate) fn discard_ext4(file: impl AsFd) -> io::Result<()> {
     let flags = EXT4_GOING_FLAGS_NOLOGFLUSH;
     // SAFETY: the request reads one u32, which lives across the call.

@@ -1,7 +1,7 @@
 //! Thin safe wrappers over the system calls that neither std nor nix wraps safely. They are the
 //! only `unsafe` code of Hearth.
 //!
-//! Each function does one system call and decides nothing. The caller is [`super::native`].
+//! Each function does one system call and contains no policy. The caller is [`super::native`].
 
 pub(crate) mod block;
 pub(crate) mod mount;

@@ -11,9 +11,9 @@ pub(crate) const ATTR_RDONLY: u64 = 0x1;
 pub(crate) const ATTR_NOSUID: u64 = 0x2;
 /// Allows no device files.
 pub(crate) const ATTR_NODEV: u64 = 0x4;
-/// Allows no programs.
+/// Disallows executing programs.
 pub(crate) const ATTR_NOEXEC: u64 = 0x8;
-/// Maps owners by a user namespace.
+/// Maps owners through a user namespace.
 const ATTR_IDMAP: u64 = 0x10_0000;
 
 const OPEN_TREE_CLONE: libc::c_uint = 1;
@@ -69,8 +69,8 @@ fn clone_mounts(path: &CStr, attributes: u64, depth: libc::c_int) -> io::Result<
     Ok(tree)
 }
 
-/// Gives the files of a detached tree the owners that their numbers mean in the user namespace
-/// `users`. This must not be the host's. Works once for each tree.
+/// Maps the owner ids of a detached tree's files through the user namespace `users`. This must not
+/// be the host's. Works once for each tree.
 pub(crate) fn map_owners(tree: impl AsFd, users: impl AsFd) -> io::Result<()> {
     let attr = MountAttr {
         attr_set: ATTR_IDMAP,

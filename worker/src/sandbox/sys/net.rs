@@ -6,7 +6,7 @@ use std::os::fd::{AsFd, AsRawFd, BorrowedFd, FromRawFd, OwnedFd, RawFd};
 use nix::sys::socket::{ControlMessage, ControlMessageOwned, MsgFlags, recvmsg, sendmsg};
 use tokio::io::unix::AsyncFd;
 
-/// The most descriptors in one message. The kernel allows 253.
+/// The maximum number of descriptors in one message. The kernel allows 253.
 pub(crate) const DESCRIPTORS_MAX: usize = 16;
 
 /// Sends one message. Blocks only if the socket does.
@@ -68,17 +68,17 @@ pub(crate) fn receive(socket: impl AsFd, buffer: &mut [u8]) -> io::Result<(usize
     Ok((message.bytes, descriptors))
 }
 
-/// Watches a non-blocking socket with the async runtime of the calling task.
+/// Registers a non-blocking socket with the async runtime of the calling task.
 pub(crate) fn watch(socket: OwnedFd) -> io::Result<AsyncFd<OwnedFd>> {
     // SAFETY: an `OwnedFd` returns the same open descriptor until the `AsyncFd` that owns it is
     // dropped.
     unsafe { AsyncFd::register(socket) }.map_err(|error| error.into_parts().1)
 }
 
-/// Activates `lo` of the calling thread's network namespace. `socket` is any socket made in that
+/// Brings up `lo` of the calling thread's network namespace. `socket` is any socket created in that
 /// namespace.
 pub(crate) fn bring_loopback_up(socket: impl AsFd) -> io::Result<()> {
-    // SAFETY: `ifreq` is plain data for which all zeroes is a value.
+    // SAFETY: `ifreq` is plain data for which all zeroes is a valid value.
     let mut request: libc::ifreq = unsafe { std::mem::zeroed() };
     for (to, from) in request.ifr_name.iter_mut().zip(b"lo") {
         *to = from.cast_signed();

@@ -1,6 +1,6 @@
-//! Functions that make, execute, signal and confine processes.
+//! Functions that create, execute, signal and confine processes.
 //!
-//! [`clone_process`] behaves like `fork`: the child goes on with a copy of the caller's memory.
+//! [`clone_process`] behaves like `fork`: the child continues with a copy of the caller's memory.
 //! Both callers (the spawner and a sandbox's init) are single-threaded. So the child can allocate
 //! memory and take locks.
 
@@ -38,7 +38,7 @@ pub(crate) fn clone_process(
     cgroup: Option<BorrowedFd<'_>>,
 ) -> io::Result<Cloned> {
     let mut pidfd: RawFd = -1;
-    // SAFETY: `clone_args` is plain data for which all zeroes is a value.
+    // SAFETY: `clone_args` is plain data for which all zeroes is a valid value.
     let mut arguments: libc::clone_args = unsafe { std::mem::zeroed() };
     arguments.flags = u64::from((namespaces | libc::CLONE_PIDFD).cast_unsigned());
     arguments.pidfd = (&raw mut pidfd) as u64;
@@ -73,7 +73,7 @@ pub(crate) fn fork() -> io::Result<Option<Pid>> {
     clone_by_flags(0)
 }
 
-/// Forks, and pauses the parent until the child executes a program or ends. Returns `None` in the
+/// Forks, and pauses the parent until the child executes a program or exits. Returns `None` in the
 /// child.
 pub(crate) fn fork_and_hold() -> io::Result<Option<Pid>> {
     clone_by_flags(libc::CLONE_VFORK)
@@ -112,7 +112,7 @@ pub(crate) fn execute(program: &CString, argv: &[CString], env: &[CString]) -> i
     io::Error::last_os_error()
 }
 
-/// Ends this process without running the destructors and exit hooks copied from the parent.
+/// Exits this process without running the destructors and exit hooks copied from the parent.
 pub(crate) fn exit_now(code: i32) -> ! {
     // SAFETY: `_exit` has no preconditions.
     unsafe { libc::_exit(code) }
@@ -169,7 +169,7 @@ pub(crate) fn adopt(raw: RawFd) -> OwnedFd {
 
 /// Waits for one child, or any child. Returns its id and raw wait status.
 ///
-/// This is not nix's function, because that one knows no real-time signals.
+/// This is not nix's function, because that one does not support real-time signals.
 pub(crate) fn wait_for(pid: Option<Pid>) -> io::Result<(Pid, i32)> {
     let mut status = 0;
     // SAFETY: `status` outlives the call.
@@ -178,7 +178,7 @@ pub(crate) fn wait_for(pid: Option<Pid>) -> io::Result<(Pid, i32)> {
     Ok((Pid::from_raw(pid), status))
 }
 
-/// Reaps a child that has ended, if there is one. Returns its id and raw wait status.
+/// Reaps a child that has exited, if there is one. Returns its id and raw wait status.
 pub(crate) fn reap() -> io::Result<Option<(Pid, i32)>> {
     let mut status = 0;
     // SAFETY: `status` outlives the call.
@@ -211,7 +211,7 @@ pub(crate) fn hand_on_terminations(program: Pid) {
         }
     }
     PROGRAM.store(program.as_raw(), Ordering::Relaxed);
-    // SAFETY: `sigaction` and `sigset_t` are plain data for which all zeroes is a value; the
+    // SAFETY: `sigaction` and `sigset_t` are plain data for which all zeroes is a valid value; the
     // handler calls only what is safe in one, and lives as long as the process.
     unsafe {
         let mut action: libc::sigaction = std::mem::zeroed();
@@ -226,7 +226,8 @@ pub(crate) fn hand_on_terminations(program: Pid) {
     }
 }
 
-/// Sends a signal to the process behind a pid descriptor. A process that has ended is no error.
+/// Sends a signal to the process behind a pid descriptor. A process that has exited is not an
+/// error.
 pub(crate) fn signal_process(pidfd: impl AsFd, signal: i32) -> io::Result<()> {
     let pidfd = pidfd.as_fd().as_raw_fd();
     let no_info = std::ptr::null::<libc::siginfo_t>();
@@ -281,7 +282,7 @@ pub(crate) fn default_signals() {
     for signal in 1..=64_u64 {
         let (no_old, mask_bytes) = (std::ptr::null_mut::<u64>(), 8_usize);
         // SAFETY: this installs no handler, and `default` outlives the call. It is the raw call,
-        // because the C library hides 32 and 33. The kernel refuses SIGKILL and SIGSTOP, which does
+        // because the C library hides 32 and 33. The kernel rejects SIGKILL and SIGSTOP, which does
         // no harm.
         unsafe {
             libc::syscall(

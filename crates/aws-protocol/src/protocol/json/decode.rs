@@ -1,4 +1,4 @@
-//! The parser of requests: it finds the operation and the members.
+//! Parses requests into an operation and its members.
 
 use bytes::Bytes;
 use http::header::CONTENT_TYPE;
@@ -13,7 +13,7 @@ use crate::protocol::rest_json;
 use crate::shape::Shape;
 
 const TARGET: &str = "x-amz-target";
-/// The content type of requests and answers, without the protocol's version.
+/// The content type of requests and responses, without the protocol's version.
 pub(super) const JSON: &str = "application/x-amz-json-";
 
 /// Returns the version of the protocol and the prefix of the service's targets.
@@ -44,7 +44,7 @@ pub fn is_addressed(model: &Model, parts: &Parts) -> bool {
 pub(crate) fn operation(model: &Model, parts: &Parts) -> Result<&'static Operation, ApiError> {
     let name = name_of(model, &parts.headers)
         .filter(|_| parts.method == Method::POST)
-        // Some clients of a service with an older protocol still send to the address of a resource.
+        // Some clients of a service with an older protocol still send to a resource URL.
         .filter(|_| parts.uri.path() == "/" || model.older.is_some())
         // AWS's front ends also use this header to find the protocol.
         .filter(|_| is_json(model, &parts.headers));
@@ -68,8 +68,8 @@ fn is_json(model: &Model, headers: &HeaderMap) -> bool {
     })
 }
 
-/// Returns the members of an input, without a check of the constraints. Callers use them to find
-/// the resource that a request is about.
+/// Returns the members of an input, without validating constraints. Callers use them to find the
+/// resource that a request is about.
 pub(crate) fn members(operation: &Operation, body: &Bytes) -> Result<Map<String, Value>, ApiError> {
     let shape = operation.input;
     shape.map_or_else(|| Ok(Map::new()), |shape| parse(shape, body))

@@ -1,4 +1,4 @@
-//! The encoder of responses, from outputs and errors.
+//! Encodes outputs and errors as responses.
 
 use bytes::Bytes;
 use http::header::{CONTENT_TYPE, HeaderName, HeaderValue};
@@ -16,7 +16,7 @@ use crate::wire::Answer;
 pub(crate) const QUERY_ERROR: HeaderName = HeaderName::from_static("x-amzn-query-error");
 const REQUEST_ID: HeaderName = HeaderName::from_static("x-amzn-requestid");
 
-/// Returns the response of a success.
+/// Encodes a success response.
 pub(crate) fn encode(
     model: &Model,
     operation: &Operation,
@@ -24,7 +24,7 @@ pub(crate) fn encode(
     request_id: &str,
 ) -> Response<Bytes> {
     let body = match operation.output {
-        // Clients of CloudWatch compare texts: a time has a fraction there.
+        // CloudWatch clients compare strings, and CloudWatch timestamps have a fractional part.
         Some(shape) if !model.error_prefix.is_empty() => {
             let mut members = Value::Object(output.members());
             with_fractions(shape, &mut members);
@@ -35,7 +35,7 @@ pub(crate) fn encode(
     respond(model, StatusCode::OK, body, request_id)
 }
 
-/// Gives all times a fraction.
+/// Adds a fractional part to every timestamp.
 fn with_fractions(shape: &'static Shape, value: &mut Value) {
     match (&shape.kind, value) {
         (Kind::Timestamp, value) => *value = value.as_f64().into(),
@@ -60,7 +60,7 @@ pub(crate) fn query_error(error: &ApiError) -> Option<HeaderValue> {
     HeaderValue::from_str(&format!("{code};{}", query::fault(status))).ok()
 }
 
-/// The body of a failure. Services write the message's member with or without a capital letter.
+/// An error response body. Services differ in whether they capitalize the message member.
 #[derive(Serialize)]
 struct Failure<'a> {
     #[serde(rename = "__type")]
@@ -71,19 +71,19 @@ struct Failure<'a> {
     capital: Option<&'a str>,
 }
 
-/// Returns the response of a failure.
+/// Encodes an error response.
 pub(crate) fn encode_error(model: &Model, error: &ApiError, request_id: &str) -> Response<Bytes> {
     let (_, status) = error.code().in_json();
     let code = &model.error_type(error);
     let has_capital = error.code().body.has_capital;
-    // AWS leaves out a message without text.
+    // AWS omits an empty message.
     let message = Some(error.message()).filter(|text| !text.is_empty());
     let failure = Failure {
         code,
         message: message.filter(|_| !has_capital),
         capital: message.filter(|_| has_capital),
     };
-    // Two texts can always be written as JSON.
+    // Serializing two strings as JSON cannot fail.
     let body = serde_json::to_vec(&failure).unwrap_or_default();
     let mut response = respond(model, status, body.into(), request_id);
     if model.older.is_some() {

@@ -1,5 +1,5 @@
 //! The JSON protocols (awsJson1.0 and awsJson1.1). The header `X-Amz-Target` names the operation,
-//! the members are a JSON body, and the answer is JSON.
+//! the members are a JSON body, and the response is JSON.
 
 mod decode;
 mod encode;

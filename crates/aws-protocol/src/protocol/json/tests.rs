@@ -1,4 +1,4 @@
-//! Tests of answers in the JSON protocol.
+//! Tests of responses in the JSON protocol.
 
 use bytes::Bytes;
 
@@ -21,7 +21,7 @@ fn an_error_names_its_type_and_has_its_status() {
         response.body(),
         r#"{"__type":"ResourceNotFoundException","message":"The specified log group does not exist."}"#
     );
-    // A wrong signature has the same status as any other fault of the sender.
+    // A wrong signature has the same status as any other client error.
     let refused = logs.failure(&ApiError::new(codes::INVALID_SIGNATURE, ""), "id");
     assert_eq!(refused.status(), 400);
     assert_eq!(refused.body(), r#"{"__type":"InvalidSignatureException"}"#);

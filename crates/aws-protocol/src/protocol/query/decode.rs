@@ -14,7 +14,7 @@ use crate::protocol::rest_json::from_text;
 use crate::router::query_pairs;
 use crate::shape::{Kind, Shape};
 
-/// The most fields of a form. No client's request has so many.
+/// The maximum number of form fields. No client sends this many.
 const FIELDS_MAX: usize = 4_096;
 
 /// The fields of a request.
@@ -22,14 +22,14 @@ const FIELDS_MAX: usize = 4_096;
 pub struct Form {
     fields: BTreeMap<String, String>,
     flat: Option<&'static Flat>,
-    /// The request's address, if it is that of a resource.
+    /// The request URL, if it is a resource URL.
     address: Option<String>,
     /// Whether the names are those of EC2's protocol.
     is_ec2: bool,
 }
 
 impl Form {
-    /// Reads a body. If a field is there twice, the last one counts.
+    /// Parses a body. If a field is repeated, the last value wins.
     pub fn parse(body: &[u8]) -> Result<Self, ApiError> {
         let malformed = |text: &str| ApiError::new(codes::MALFORMED_QUERY_STRING, text);
         let text =
@@ -53,7 +53,7 @@ impl Form {
         })
     }
 
-    /// Reads a request for a service. A request without a body has its form in the address.
+    /// Reads a request for a service. A request without a body has its form in the URL.
     pub(crate) fn of(model: &Model, parts: &Parts, body: &[u8]) -> Result<Self, ApiError> {
         let query = parts.uri.query().unwrap_or_default().as_bytes();
         let form = Self::parse(if body.is_empty() { query } else { body })?;
@@ -97,7 +97,7 @@ impl Form {
         })?;
         let found = model.operation(action);
         if let Some(flat) = self.flat {
-            // The address of a resource has the operations on it, and questions.
+            // A resource URL accepts operations on that resource, and queries.
             let has = |one: &&Operation| {
                 let mut members = one.input.into_iter().flat_map(Shape::members);
                 let has_address = members.any(|member| member.name == flat.address);
@@ -115,7 +115,7 @@ impl Form {
         })
     }
 
-    /// Returns the members of an input by their names, without a check of the constraints.
+    /// Returns the members of an input by their names, without validating constraints.
     pub fn members(&self, operation: &Operation) -> Result<Map<String, Value>, ApiError> {
         let Some(shape) = operation.input else {
             return Ok(Map::new());

@@ -1,4 +1,4 @@
-//! The differences of EC2's protocol: the names in forms, and the XML of answers.
+//! The differences of EC2's protocol: the names in forms, and the XML of responses.
 //!
 //! Source: "AWS EC2 query protocol" in the specification of Smithy.
 
@@ -19,7 +19,7 @@ pub(super) fn field(member: &Member) -> String {
     first.into_iter().chain(letters).collect()
 }
 
-/// Returns the response of a success.
+/// Encodes a success response.
 pub(crate) fn encode(
     namespace: &str,
     operation: &Operation,
@@ -37,7 +37,7 @@ pub(crate) fn encode(
     respond(StatusCode::OK, out, request_id)
 }
 
-/// Returns the response of a failure.
+/// Encodes an error response.
 pub(crate) fn encode_error(error: &ApiError, request_id: &str) -> Response<Bytes> {
     let (code, status) = error.code().in_query();
     let mut out = "<Response><Errors><Error>".to_owned();

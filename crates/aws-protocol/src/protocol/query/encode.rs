@@ -1,4 +1,4 @@
-//! The encoder of XML, from outputs and errors.
+//! Encodes outputs and errors as XML.
 
 use bytes::Bytes;
 use http::header::{CONTENT_TYPE, HeaderName, HeaderValue};
@@ -17,7 +17,7 @@ const XML: HeaderValue = HeaderValue::from_static("text/xml");
 const JSON: HeaderValue = HeaderValue::from_static("application/json");
 const REQUEST_ID: HeaderName = HeaderName::from_static("x-amzn-requestid");
 
-/// Returns the response of a success.
+/// Encodes a success response.
 pub(crate) fn encode(
     model: &Model,
     operation: &Operation,
@@ -39,7 +39,7 @@ pub(crate) fn encode(
     success(model, operation, &result, request_id)
 }
 
-/// Returns the response of a success in JSON. STS sends it to clients that accept JSON.
+/// Encodes a success response in JSON. STS sends it to clients that accept JSON.
 pub fn encode_json(operation: &Operation, output: &Answer, request_id: &str) -> Response<Bytes> {
     let answer = json!({
         (format!("{}Response", operation.name)): {
@@ -71,7 +71,7 @@ fn success(
     respond(StatusCode::OK, out, request_id)
 }
 
-/// Returns the response of a failure.
+/// Encodes an error response.
 pub(crate) fn encode_error(model: &Model, error: &ApiError, request_id: &str) -> Response<Bytes> {
     let (code, status) = error.code().in_query();
     let flat = flat(model);
@@ -184,7 +184,7 @@ pub(super) fn body(
     }
 }
 
-/// Writes the elements of a flat list or map. Returns false for any other member.
+/// Writes the elements of a flattened list or map. Returns false for any other member.
 fn parts(out: &mut String, member: &Member, value: &Value, flat: &'static Flat) -> bool {
     match (&member.shape.kind, value) {
         (Kind::List { member: of, .. }, Value::Array(elements)) => {

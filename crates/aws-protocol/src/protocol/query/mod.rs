@@ -1,4 +1,4 @@
-//! The query protocol: the operation and its members are a form, and the answer is XML.
+//! The query protocol: the operation and its members are a form, and the response is XML.
 
 mod decode;
 pub(crate) mod ec2;

@@ -1,4 +1,4 @@
-//! Tests of forms as clients send them, and of answers as clients read them.
+//! Tests of forms as clients send them, and of responses as clients read them.
 
 use bytes::Bytes;
 use http::Request;
@@ -16,7 +16,7 @@ fn head() -> Parts {
     Request::post("/").body(()).unwrap().into_parts().0
 }
 
-/// Returns the checked members of a form.
+/// Returns the validated members of a form.
 fn members(service: &str, form: &str) -> Result<Map<String, Value>, ApiError> {
     let model = model(service);
     let (parts, body) = (head(), Bytes::copy_from_slice(form.as_bytes()));
@@ -148,7 +148,7 @@ fn an_error_of_the_client_has_the_type_sender() {
     );
 }
 
-/// Topics of SNS have maps of attributes.
+/// SNS topics have attribute maps.
 #[test]
 fn a_map_is_a_list_of_entries() {
     let model = Model::read(

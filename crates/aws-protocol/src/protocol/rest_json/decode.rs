@@ -1,5 +1,5 @@
-//! The parser of requests. It collects the members of an input from path, query, headers and body
-//! into one JSON object by member name. It also checks that each value has the type of its shape.
+//! The request parser. It collects the members of an input from path, query, headers and body into
+//! one JSON object by member name. It also checks that each value has the type of its shape.
 
 use bytes::Bytes;
 use http::request::Parts;
@@ -13,7 +13,7 @@ use crate::shape::{Kind, Location, Member, Shape};
 
 /// Returns the members of an input, and its raw payload if the body is one.
 ///
-/// `malformed` is the code of a body that is not JSON.
+/// `malformed` is the error code for a body that is not JSON.
 pub(crate) fn assemble(
     shape: &'static Shape,
     labels: &[Label],
@@ -85,10 +85,10 @@ fn parse(body: &Bytes, malformed: ErrorCode) -> Result<Option<Value>, ApiError> 
     document(body, malformed).map(Some)
 }
 
-/// Parses the JSON body of any protocol. `malformed` is the code of a body that is not JSON.
+/// Parses the JSON body of any protocol. `malformed` is the error code for a body that is not JSON.
 pub(crate) fn document(body: &[u8], malformed: ErrorCode) -> Result<Value, ApiError> {
     hearth_bounded::json::from_slice(body).map_err(|error| {
-        // Any JSON is a `Value`, so only the limit on its size is an error about the data.
+        // Any JSON is a valid `Value`, so the only possible data error is the size limit.
         if error.is_data() {
             return ApiError::too_many_values();
         }
@@ -98,7 +98,7 @@ pub(crate) fn document(body: &[u8], malformed: ErrorCode) -> Result<Value, ApiEr
     })
 }
 
-/// Returns the parameters of a query that no other member has. Clients send a map so.
+/// Returns the query parameters that are not bound to another member. Clients send a map this way.
 fn others(shape: &'static Shape, query: &[(String, String)]) -> Value {
     let is_other = |name: &str| {
         let mut members = shape.members().iter();

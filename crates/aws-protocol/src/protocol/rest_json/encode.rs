@@ -1,4 +1,4 @@
-//! The encoder of responses, from outputs and errors. The HTTP server adds the Date header.
+//! Encodes outputs and errors as responses. The HTTP server adds the Date header.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +17,7 @@ const JSON: HeaderValue = HeaderValue::from_static("application/json");
 const REQUEST_ID: HeaderName = HeaderName::from_static("x-amzn-requestid");
 const ERROR_TYPE: HeaderName = HeaderName::from_static("x-amzn-errortype");
 
-/// Returns the response of a success. If the operation has no output, the body is empty.
+/// Encodes a success response. If the operation has no output, the body is empty.
 pub fn encode(operation: &Operation, output: &Answer, request_id: &str) -> Response<Bytes> {
     let status = StatusCode::from_u16(operation.success).unwrap_or(StatusCode::OK);
     let Some(shape) = operation.output else {
@@ -76,7 +76,7 @@ fn encode_bound(
     };
     let mut response = respond(status, request_id, body);
     for (name, value) in headers {
-        // The content type of a member replaces the general one.
+        // A content type set by a member overrides the default.
         response.headers_mut().insert(name, value);
     }
     Ok(response)
@@ -107,8 +107,7 @@ fn respond(status: StatusCode, request_id: &str, body: Bytes) -> Response<Bytes>
     response
 }
 
-/// Returns the response of a failure. The names of its members are written as the service writes
-/// them.
+/// Encodes an error response. Member names are spelled as the service spells them.
 pub fn encode_error(error: &ApiError, request_id: &str) -> Response<Bytes> {
     let code = error.code();
     let mut body = BTreeMap::new();
@@ -124,7 +123,7 @@ pub fn encode_error(error: &ApiError, request_id: &str) -> Response<Bytes> {
         "message"
     };
     body.insert(message, error.message());
-    // Texts can always be written as JSON.
+    // Serializing strings as JSON cannot fail.
     let body = serde_json::to_vec(&body).unwrap_or_default();
     let mut response = respond(error.status(), request_id, body.into());
     let headers = response.headers_mut();

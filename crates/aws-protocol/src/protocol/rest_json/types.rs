@@ -1,4 +1,4 @@
-//! The check that JSON values have the types of their shapes, with the texts of AWS's
+//! Checks that JSON values match their shapes' types, using the messages of AWS's
 //! `SerializationException`. The module `validate` checks the bounds.
 
 use serde_json::Value;
@@ -48,7 +48,7 @@ fn check_scalar(shape: &'static Shape, value: &Value) -> Result<(), ApiError> {
         (Kind::Timestamp, Value::Number(number)) => {
             number.as_f64().and_then(Timestamp::from_seconds).is_some()
         }
-        // The text may still be invalid base64. That is noticed when the typed input is made,
+        // The text may still be invalid base64. That is detected when the typed input is built,
         // because a blob may be 50 MB.
         (Kind::Blob { .. }, Value::String(_)) => true,
         _ => false,
@@ -63,7 +63,7 @@ fn check_scalar(shape: &'static Shape, value: &Value) -> Result<(), ApiError> {
     )))
 }
 
-/// Returns the token's name in AWS's texts.
+/// Returns the token's name in AWS's error messages.
 fn token(value: &Value) -> &'static str {
     match value {
         Value::Null => "NULL_VALUE",

@@ -3,7 +3,7 @@
 use super::{DESCRIBE_MAX, PageError, Scope, limit};
 use crate::logs::violation::Violation;
 
-/// The facts about a group or stream that pages need.
+/// The properties of a group or stream that pagination needs.
 pub trait Described {
     /// Returns the name.
     fn name(&self) -> &str;
@@ -19,8 +19,8 @@ pub enum NameFilter {
     All,
     /// Names with this prefix: `logGroupNamePrefix`, `logStreamNamePrefix`.
     Prefix(String),
-    /// Names with this part (`logGroupNamePattern`): "the operation returns only log groups that
-    /// have names that match the string based on a case-sensitive substring search."
+    /// Names containing this substring (`logGroupNamePattern`): "the operation returns only log
+    /// groups that have names that match the string based on a case-sensitive substring search."
     Contains(String),
 }
 
@@ -47,7 +47,7 @@ pub enum OrderBy {
 }
 
 impl OrderBy {
-    /// Reads `orderBy`.
+    /// Parses `orderBy`.
     pub fn parse(sent: Option<&str>) -> Result<Self, PageError> {
         match sent {
             None | Some("LogStreamName") => Ok(Self::Name),
@@ -63,35 +63,35 @@ impl OrderBy {
     }
 }
 
-/// The members of a request that select groups or streams.
+/// The request fields that select groups or streams.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct DescribeRequest<'a> {
     /// The prefix of the names.
     pub prefix: Option<&'a str>,
-    /// A part of the names. Groups only.
+    /// A substring to match. Groups only.
     pub pattern: Option<&'a str>,
     /// The order. Streams only.
     pub order: OrderBy,
     /// Whether the order is descending. Streams only: "If the value is true, results are returned
     /// in descending order."
     pub is_descending: bool,
-    /// The token of the page before.
+    /// The token from the previous page.
     pub token: Option<&'a str>,
-    /// The highest number of entries on the page, 1 to 50.
+    /// The maximum number of entries on the page, 1 to 50.
     pub limit: Option<i64>,
 }
 
-/// The key of the order: the time, if the order is by time, and the name.
+/// The sort key: the time, if sorting by time, and the name.
 type Key = (u64, String);
 
-/// A valid request.
+/// A validated request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DescribeQuery {
     scope: Scope,
     filter: NameFilter,
     order: OrderBy,
     is_descending: bool,
-    /// The key of the last entry on the page before.
+    /// The key of the last entry on the previous page.
     after: Option<Key>,
     limit: usize,
 }
@@ -106,7 +106,7 @@ pub struct DescribePage<'d, D> {
 }
 
 impl DescribeQuery {
-    /// Reads a request about an account's groups or a group's streams.
+    /// Parses a request for an account's groups or a group's streams.
     pub fn new(scope: Scope, request: &DescribeRequest<'_>) -> Result<Self, PageError> {
         let limit = limit(request.limit, DESCRIBE_MAX)?;
         if request.order == OrderBy::LastEventTime && request.prefix.is_some() {

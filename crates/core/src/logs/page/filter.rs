@@ -9,7 +9,7 @@ use super::{Event, PAGE_MAX_EVENTS, PageError, Position, Room, limit};
 /// 00:00:00 UTC."
 const DESCENDING_START_MIN_MS: u64 = 1_704_067_200_000;
 
-/// The members of a request that select events.
+/// The request fields that select events.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct FilterRequest<'a> {
     /// "Events with a timestamp before this time are not returned."
@@ -17,7 +17,7 @@ pub struct FilterRequest<'a> {
     /// "Events with a timestamp later than this time are not returned." Unlike the end of
     /// GetLogEvents, this time itself is included.
     pub end_ms: Option<u64>,
-    /// The token of the page before. "If you provide both nextToken and startFromHead, the
+    /// The token from the previous page. "If you provide both nextToken and startFromHead, the
     /// direction of the nextToken is used."
     pub token: Option<&'a str>,
     /// "The maximum number of events to return. The default is 10,000 events."
@@ -27,7 +27,7 @@ pub struct FilterRequest<'a> {
     pub start_from_head: Option<bool>,
 }
 
-/// A valid request.
+/// A validated request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FilterQuery {
     scope: Scope,
@@ -47,7 +47,7 @@ pub struct FilterPage<E> {
 }
 
 impl FilterQuery {
-    /// Reads a request about a group.
+    /// Parses a request for a group.
     pub fn new(scope: Scope, request: &FilterRequest<'_>) -> Result<Self, PageError> {
         let limit = limit(request.limit, PAGE_MAX_EVENTS)?;
         let mut low = request.start_ms.map_or(Position::FIRST, Position::start_of);
@@ -79,7 +79,7 @@ impl FilterQuery {
     }
 
     /// Returns the same query without events after a time, if the order is ascending. The next page
-    /// begins after the last event of this one. An event that arrives later with an earlier
+    /// starts after the last event of this one. An event that arrives later with an earlier
     /// timestamp would be missed.
     #[must_use]
     pub fn until(mut self, now_ms: u64) -> Self {
@@ -102,8 +102,9 @@ impl FilterQuery {
 
     /// Returns the page. `events` are those within the bounds, of all streams in the requested
     /// order: "The response from this operation always interleaves events from multiple log streams
-    /// within a log group." The page looks at no more than `looked_at` events, but at least at one.
-    /// So a pattern with few matches costs no more a request. The rest is left for the next page.
+    /// within a log group." The page scans no more than `looked_at` events, but at least one, so a
+    /// pattern with few matches does not make a request more expensive. The rest is left for the
+    /// next page.
     pub fn page<E: Event>(
         &self,
         events: impl IntoIterator<Item = E>,
@@ -129,7 +130,7 @@ impl FilterQuery {
         page
     }
 
-    /// Returns the token of the page that begins with the event at a position.
+    /// Returns the token of the page that starts with the event at a position.
     fn token_before(&self, at: Position) -> String {
         if self.is_ascending {
             write(Mark::Ascending, self.scope, at)

@@ -1,9 +1,9 @@
 //! Pages of events, groups or streams, and the tokens that lead to the next page. A store passes
 //! its entries in order. This module stores nothing: a token is the only record of earlier pages.
 //!
-//! A token of events is a boundary between two events ([`Position`]), not the number of events
-//! before it. So events that come or expire between two pages shift nothing. All pages together
-//! have every event that existed the whole time, each once, in order.
+//! An event token is a boundary between two events ([`Position`]), not the number of events before
+//! it. So events that arrive or expire between two pages shift nothing. All pages together contain
+//! every event that existed the whole time, each once, in order.
 
 mod describe;
 mod filter;
@@ -25,20 +25,20 @@ use crate::error::{Error, ErrorCode};
 
 /// "Each page returned can contain up to 1 MB of log events or up to 10,000 log events."
 pub const PAGE_MAX_EVENTS: usize = 10_000;
-/// The highest size of a page; see [`PAGE_MAX_EVENTS`]. Each event counts 26 bytes besides its
-/// message, as in a batch of PutLogEvents.
+/// The maximum page size; see [`PAGE_MAX_EVENTS`]. Each event counts 26 bytes besides its message,
+/// as in a batch of PutLogEvents.
 pub const PAGE_MAX_BYTES: usize = 1_048_576;
 /// `DescribeLimit` of the service model, and "If you don't specify a value, the default is up to 50
 /// items."
 pub const DESCRIBE_MAX: usize = 50;
 
-/// The reasons to refuse a request for a page.
+/// Reasons for rejecting a page request.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PageError {
     /// A limit is out of bounds.
     #[error(transparent)]
     Violation(#[from] Violation),
-    /// The token was not made for this kind of request.
+    /// The token was not issued for this kind of request.
     #[error("The specified nextToken is invalid.")]
     Token,
     /// "A request with startFromHead set to false and a startTime before this date returns an
@@ -64,7 +64,7 @@ impl From<PageError> for Error {
     }
 }
 
-/// The facts about an event that pages need.
+/// The properties of an event that pagination needs.
 pub trait Event {
     /// Returns the event's position. No two events of a group have the same one.
     fn position(&self) -> Position;
@@ -81,7 +81,7 @@ impl<E: Event> Event for &E {
     }
 }
 
-/// Returns the limit of the request, or the highest one if the request has none.
+/// Returns the limit of the request, or the maximum if the request has none.
 fn limit(sent: Option<i64>, max: usize) -> Result<usize, Violation> {
     let Some(sent) = sent else { return Ok(max) };
     let bound = i64::try_from(max).unwrap_or(i64::MAX);
@@ -89,7 +89,7 @@ fn limit(sent: Option<i64>, max: usize) -> Result<usize, Violation> {
     Ok(usize::try_from(sent).unwrap_or(max))
 }
 
-/// The room that is left on a page.
+/// The remaining capacity of a page.
 struct Room {
     events: usize,
     bytes: usize,
@@ -105,8 +105,8 @@ impl Room {
         }
     }
 
-    /// Takes room for one more event. Returns whether there was room. The first event always has
-    /// room, so that a large event does not block the events after it.
+    /// Reserves space for one more event. Returns whether it fits. The first event always fits, so
+    /// that a large event does not block the events after it.
     fn take(&mut self, event: &impl Event) -> bool {
         let counted = counted_bytes(event.message_bytes());
         let has_room = self.events > 0 && (counted <= self.bytes || self.is_untouched);

@@ -9,7 +9,7 @@ pub struct Position {
     source: u32,
 }
 
-/// The end of the valid timestamps, milliseconds: the year 10889.
+/// The upper bound of valid timestamps, in milliseconds: the year 10889.
 const TIMESTAMP_END: u64 = 1 << 48;
 
 impl Position {
@@ -26,9 +26,9 @@ impl Position {
         source: u32::MAX,
     };
 
-    /// Makes the position of an event from its timestamp, its ingestion and its source. `ingested`
-    /// may have any unit that grows with each event of a source. The source distinguishes events
-    /// that were ingested elsewhere at the same time.
+    /// Builds the position of an event from its timestamp, its ingestion time and its source.
+    /// `ingested` may have any unit that grows with each event of a source. The source
+    /// distinguishes events that were ingested elsewhere at the same time.
     pub fn new(timestamp_ms: u64, ingested: u64, source: u32) -> Self {
         Self {
             timestamp_ms: timestamp_ms.min(TIMESTAMP_END - 1),
@@ -51,7 +51,7 @@ impl Position {
         self.timestamp_ms
     }
 
-    /// Returns the event's ingestion, in the unit of its source.
+    /// Returns the event's ingestion time, in the unit of its source.
     pub fn ingested(self) -> u64 {
         self.ingested
     }
@@ -79,7 +79,7 @@ impl Position {
         bytes
     }
 
-    /// Reads the bytes that [`Self::to_bytes`] returns.
+    /// Parses the bytes that [`Self::to_bytes`] returns.
     pub fn from_bytes(bytes: [u8; 18]) -> Self {
         let big_endian = |bytes: &[u8]| bytes.iter().fold(0, |n, b| n << 8 | u64::from(*b));
         Self {

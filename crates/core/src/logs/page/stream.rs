@@ -6,14 +6,14 @@ use std::ops::Range;
 use super::token::{Mark, Scope, read, write};
 use super::{Event, PAGE_MAX_EVENTS, PageError, Position, Room, limit};
 
-/// The members of a request that select events.
+/// The request fields that select events.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct StreamRequest<'a> {
     /// "Events with a timestamp equal to this time or later than this time are included."
     pub start_ms: Option<u64>,
     /// "Events with a timestamp equal to or later than this time are not included."
     pub end_ms: Option<u64>,
-    /// A token of an earlier page, which has the direction as well.
+    /// A token from an earlier page, which also encodes the direction.
     pub token: Option<&'a str>,
     /// "If you don't specify a limit, the default is as many log events as can fit in a response
     /// size of 1 MB (up to 10,000 log events)."
@@ -24,7 +24,7 @@ pub struct StreamRequest<'a> {
     pub start_from_head: bool,
 }
 
-/// A valid request.
+/// A validated request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StreamQuery {
     scope: Scope,
@@ -46,7 +46,7 @@ pub struct StreamPage<'e, E> {
 }
 
 impl StreamQuery {
-    /// Reads a request about a stream.
+    /// Parses a request for a stream.
     pub fn new(scope: Scope, request: &StreamRequest<'_>) -> Result<Self, PageError> {
         let limit = limit(request.limit, PAGE_MAX_EVENTS)?;
         let mut low = request.start_ms.map_or(Position::FIRST, Position::start_of);
@@ -86,7 +86,7 @@ impl StreamQuery {
         self.is_forward
     }
 
-    /// Returns the highest number of events on the page.
+    /// Returns the maximum number of events on the page.
     pub fn limit(&self) -> usize {
         self.limit
     }

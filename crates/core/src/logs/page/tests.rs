@@ -1,4 +1,4 @@
-//! Tests of pages of events: the contents of one page, and the sum of all pages.
+//! Tests of pages of events: the contents of one page, and all pages combined.
 
 use proptest::prelude::*;
 
@@ -23,7 +23,7 @@ fn scope() -> Scope {
     Scope::stream(&"g".parse().unwrap(), &"s".parse().unwrap())
 }
 
-/// Returns events at one a millisecond, from 100 on.
+/// Returns one event per millisecond, starting at 100.
 fn lines(count: u64) -> Vec<Line> {
     let line = |n| Line {
         at: Position::new(100 + n, n, 0),
@@ -106,7 +106,7 @@ fn at_the_end_the_same_token_is_given_again() {
         .backward,
         start
     );
-    // The same request finds an event that comes later.
+    // The same request finds an event that arrives later.
     events.push(lines(4)[3]);
     assert_eq!(times(get(&events, &request).events), [103]);
 }
@@ -236,7 +236,8 @@ fn streams() -> impl Strategy<Value = Vec<Vec<Line>>> {
     })
 }
 
-/// Returns the events of a group that a page is made of: within the bounds, in the requested order.
+/// Returns the events of a group from which a page is built: within the bounds, in the requested
+/// order.
 fn within(query: &FilterQuery, events: &[Line]) -> Vec<Line> {
     let bounds = query.bounds();
     let is_within = |line: &&Line| bounds.contains(&line.at);
@@ -271,7 +272,7 @@ proptest! {
             } else {
                 seen.splice(..0, page.events.iter().copied());
             }
-            // Only the same token again means the end.
+            // Only receiving the same token again signals the end.
             let is_end = token.as_ref() == Some(&next);
             prop_assert_eq!(is_end, page.events.is_empty() && token.is_some());
             if is_end || page.events.is_empty() {

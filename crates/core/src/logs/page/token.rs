@@ -1,7 +1,7 @@
-//! Tokens and event ids: decimal numbers of 56 digits, as AWS has them. The timestamp comes first,
-//! so that ids have the order of the events. A check comes last. A number that was not made here,
-//! or was made for another purpose, is refused. The check finds mistakes; it does not stop an
-//! attacker. That is no risk, since a token gives access to nothing that the request could not name
+//! Tokens and event ids: 56-digit decimal numbers, as in AWS. The timestamp comes first, so that
+//! ids sort in event order. A checksum comes last. A number that was not generated here, or was
+//! generated for another purpose, is rejected. The checksum detects mistakes but does not stop an
+//! attacker. That is safe, since a token gives access to nothing that the request could not name
 //! itself.
 
 use std::fmt::Write;
@@ -33,7 +33,7 @@ impl Mark {
     }
 }
 
-/// The stream, group or account that a token is valid for. Any other refuses the token.
+/// The stream, group or account that a token is valid for. It is rejected for any other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Scope(u64);
 
@@ -58,7 +58,7 @@ impl Scope {
         Self(digest(0, parts.join(":").as_bytes()))
     }
 
-    /// Returns a check of 48 bits for a number of this scope.
+    /// Returns a 48-bit checksum for a number in this scope.
     pub(super) fn check(self, kind: &str, bytes: &[u8]) -> u64 {
         digest(digest(self.0, kind.as_bytes()), bytes) & 0xffff_ffff_ffff
     }
@@ -81,13 +81,13 @@ pub fn event_id(scope: Scope, at: Position) -> String {
     numbered("e", scope, at)
 }
 
-/// Writes a token.
+/// Encodes a token.
 pub(super) fn write(mark: Mark, scope: Scope, at: Position) -> String {
     let prefix = mark.prefix();
     format!("{prefix}{}", numbered(prefix, scope, at))
 }
 
-/// Reads a token of one of these kinds.
+/// Decodes a token of one of these kinds.
 pub(super) fn read(
     marks: [Mark; 2],
     scope: Scope,
@@ -102,7 +102,7 @@ pub(super) fn read(
     let mut key = [0; 18];
     key.copy_from_slice(&bytes[..18]);
     let at = Position::from_bytes(key);
-    // A number with other leading zeros or another check was not written here.
+    // A number with other leading zeros or another checksum was not generated here.
     if write(mark, scope, at) != text {
         return Err(PageError::Token);
     }
@@ -120,9 +120,9 @@ fn numbered(kind: &str, scope: Scope, at: Position) -> String {
 
 /// The base of the conversion: nine digits at a time.
 const CHUNK: u64 = 1_000_000_000;
-/// The number of digits of an id with a present timestamp.
+/// The number of digits of an id with a present-day timestamp.
 const DIGITS: usize = 56;
-/// The number of digits of the largest number of 192 bits.
+/// The number of digits in the largest 192-bit number.
 const DIGITS_MAX: usize = 58;
 
 fn limbs(bytes: [u8; 24]) -> [u32; 6] {
@@ -163,7 +163,7 @@ fn to_decimal(bytes: [u8; 24]) -> String {
     format!("{digits:0>DIGITS$}")
 }
 
-/// Reads a decimal number. Returns `None` if the text is not a number or needs more than 192 bits.
+/// Parses a decimal number. Returns `None` if the text is not a number or needs more than 192 bits.
 fn from_decimal(digits: &str) -> Option<[u8; 24]> {
     let is_number = (DIGITS..=DIGITS_MAX).contains(&digits.len());
     if !is_number || !digits.bytes().all(|digit| digit.is_ascii_digit()) {
@@ -231,7 +231,7 @@ mod tests {
 
         #[test]
         fn ids_are_ordered_as_events(a in any::<(u32, u64, u32)>(), b in any::<(u32, u64, u32)>()) {
-            // Present times, in milliseconds: their ids all have the same length.
+            // Present-day timestamps, in milliseconds: their ids all have the same length.
             let at = |(t, i, s): (u32, u64, u32)| Position::new(1_700_000_000_000 + u64::from(t % 3), i, s);
             let id = |x| event_id(scope("s"), at(x));
             prop_assert_eq!(id(a).len(), 56);

@@ -15,11 +15,11 @@ pub(super) enum Expression<T> {
     Any(Vec<Self>),
 }
 
-/// The reader of one condition.
+/// The parser for one condition.
 type Leaf<'l, 'a, T> = &'l mut dyn FnMut(&mut Scanner<'a>) -> Result<T, PatternError>;
 
 impl<T> Expression<T> {
-    /// Reads the longest valid expression.
+    /// Parses the longest valid expression.
     pub(super) fn parse<'a>(
         scanner: &mut Scanner<'a>,
         leaf: Leaf<'_, 'a, T>,

@@ -1,4 +1,4 @@
-//! Patterns for lines of fields: `[ip, user, ..., status = 4*, bytes > 1000]`.
+//! Patterns for space-delimited lines: `[ip, user, ..., status = 4*, bytes > 1000]`.
 
 use super::PatternError;
 use super::expression::Expression;
@@ -21,7 +21,7 @@ pub(super) struct Fields {
 }
 
 impl Fields {
-    /// Reads the text between the brackets. An empty text matches every line.
+    /// Parses the text between the brackets. An empty text matches every line.
     pub(super) fn parse(scanner: &mut Scanner<'_>) -> Result<Self, PatternError> {
         let (mut first, mut last) = (Vec::new(), None::<Vec<Field>>);
         let mut names: Vec<String> = Vec::new();
@@ -71,7 +71,7 @@ impl Fields {
         self.names.iter().map(|name| format!("${name}")).collect()
     }
 
-    /// Returns the fields of a matching line that references name.
+    /// Returns the fields of a matching line that the references select.
     pub(super) fn extract(&self, line: &str, references: &[&str]) -> Vec<Option<String>> {
         let values = split(line);
         let last = self.last.as_ref().map_or(0, Vec::len);
@@ -82,7 +82,7 @@ impl Fields {
                 let at = (values.len() + at).checked_sub(self.first.len() + last)?;
                 return values.get(at).map(|value| (*value).to_owned());
             }
-            // The last field of all takes the rest of the line.
+            // The final field takes the rest of the line.
             match self.last.is_none() && at + 1 == self.first.len() {
                 true => values.get(at..).map(|rest| rest.join(" ")),
                 false => values.get(at).map(|value| (*value).to_owned()),
@@ -99,7 +99,7 @@ fn hold(fields: &[Field], values: &[&str]) -> bool {
     })
 }
 
-/// Reads a field. It is a name, with or without conditions, or an empty text for a field without a
+/// Parses a field. It is a name, with or without conditions, or an empty text for a field without a
 /// name. All conditions of a field have its name.
 fn field<'a>(scanner: &mut Scanner<'a>) -> Result<(&'a str, Field), PatternError> {
     let mut ahead = scanner.clone();
@@ -131,13 +131,13 @@ fn is_of_name(c: char) -> bool {
 }
 
 /// Returns the fields of a line: "Characters between brackets ("[]") and double quotation marks
-/// ("") are considered single fields." An opening mark without a closing one is an ordinary
+/// ("") are considered single fields." An opening delimiter without a closing one is an ordinary
 /// character.
 fn split(line: &str) -> Vec<&str> {
     let mut fields = Vec::new();
     let mut rest = line.trim_start();
-    // A closing mark that was not found once is not searched again. So the time is in proportion to
-    // the line.
+    // Once a closing delimiter is not found, it is not searched for again, so the time is linear in
+    // the line length.
     let (mut has_bracket, mut has_quote) = (true, true);
     while let Some(c) = rest.chars().next() {
         let close = match c {

@@ -1,8 +1,8 @@
-//! Texts with asterisks: "Use the asterisk ("*") as a wild card to match text."
+//! Wildcard patterns: "Use the asterisk ("*") as a wild card to match text."
 
 use hearth_bounded::wildcard::{self, Token};
 
-/// A text in which an asterisk stands for any text, the empty one included.
+/// A pattern in which an asterisk matches any text, including the empty string.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Glob(Vec<Token<'static>>);
 

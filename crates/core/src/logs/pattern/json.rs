@@ -22,7 +22,7 @@ enum Test {
 #[derive(Clone, Debug)]
 struct Condition {
     selector: Selector,
-    /// The selector as the pattern has it.
+    /// The selector as written in the pattern.
     text: String,
     test: Test,
 }
@@ -32,7 +32,7 @@ struct Condition {
 pub(super) struct Json(Expression<Condition>);
 
 impl Json {
-    /// Reads the text between the braces.
+    /// Parses the text between the braces.
     pub(super) fn parse(scanner: &mut Scanner<'_>) -> Result<Self, PatternError> {
         let expression = Expression::parse(scanner, &mut Condition::parse)?;
         if scanner.skip_blanks() {
@@ -42,7 +42,7 @@ impl Json {
     }
 
     pub(super) fn matches(&self, line: &str) -> bool {
-        // A line that does not begin with an object or array need not be read.
+        // A line that does not start with an object or array need not be parsed.
         if !line.trim_start().starts_with(['{', '[']) {
             return false;
         }
@@ -60,7 +60,7 @@ impl Json {
         references
     }
 
-    /// Returns the texts of the values that selectors name.
+    /// Returns the values that the selectors pick, as strings.
     pub(super) fn extract(line: &str, references: &[&str]) -> Vec<Option<String>> {
         let root: Value = crate::json::from_str(line).unwrap_or_default();
         let selected = references
@@ -109,7 +109,7 @@ fn compares(comparison: &Comparison, node: &Value) -> bool {
     }
 }
 
-/// Reads `IS NULL`, `IS TRUE`, `IS FALSE` or `NOT EXISTS`: "The variables IS NOT and EXISTS
+/// Parses `IS NULL`, `IS TRUE`, `IS FALSE` or `NOT EXISTS`: "The variables IS NOT and EXISTS
 /// currently aren't supported."
 fn word_test(scanner: &mut Scanner<'_>) -> Result<Test, PatternError> {
     const EXPECTED: &str = "a comparison, IS NULL, IS TRUE, IS FALSE or NOT EXISTS";

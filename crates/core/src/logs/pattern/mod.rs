@@ -1,13 +1,13 @@
-//! CloudWatch Logs filter patterns, and the check of lines against them. The first character gives
+//! CloudWatch Logs filter patterns, and matching lines against them. The first character determines
 //! the form of a pattern:
 //!
 //! - terms for lines of any kind (`terms`),
 //! - `{ ... }` for lines that are JSON (`json`),
-//! - `[ ... ]` for lines of fields (`fields`).
+//! - `[ ... ]` for space-delimited lines (`fields`).
 //!
-//! The time to read a pattern is in proportion to the pattern, the time to match is in proportion
-//! to the line. A pattern has at most 1,024 characters, at most [`DEPTH_MAX`] nested parentheses
-//! and at most [`TERMS_MAX`] terms. Its regular expressions do not backtrack.
+//! Parsing is linear in the pattern length, and matching is linear in the line length. A pattern
+//! has at most 1,024 characters, at most [`DEPTH_MAX`] nested parentheses and at most [`TERMS_MAX`]
+//! terms. Its regular expressions do not backtrack.
 
 mod expression;
 mod fields;
@@ -35,9 +35,10 @@ use crate::error::{Error, ErrorCode};
 
 /// Longest `FilterPattern` of the service model, characters.
 pub const PATTERN_MAX: usize = 1_024;
-/// Deepest nesting of parentheses. Ours: AWS names no limit.
+/// Deepest nesting of parentheses. Hearth's own limit: AWS documents none.
 pub const DEPTH_MAX: usize = 32;
-/// Highest number of terms, conditions or fields in a pattern. Ours: AWS names no limit.
+/// Maximum number of terms, conditions or fields in a pattern. Hearth's own limit: AWS documents
+/// none.
 pub const TERMS_MAX: usize = 128;
 /// "There is a limit of 2 regex for each filter pattern when creating a delimited or JSON filter
 /// pattern for metric filters and subscription filters or when filtering log events or Live Tail."
@@ -46,13 +47,13 @@ pub const REGEXES_MAX: usize = 2;
 /// selectors in a filter pattern with compound expressions."
 pub const WILDCARDS_MAX: usize = 3;
 
-/// The faults of a filter pattern.
+/// Why a filter pattern is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PatternError {
     /// The pattern is too long.
     #[error(transparent)]
     Violation(#[from] Violation),
-    /// The pattern begins as one for JSON or fields, but has no such end.
+    /// The pattern opens as a JSON or space-delimited pattern, but is not closed.
     #[error("If a filter pattern starts with '{open}' it must end with '{close}'")]
     Unclosed {
         /// The first character.
@@ -61,13 +62,13 @@ pub enum PatternError {
         close: char,
     },
     /// The pattern has characters that must be in quotation marks, or that have no meaning at their
-    /// place.
+    /// position.
     #[error("Invalid character(s) in term '{0}'")]
     Characters(String),
-    /// Something is missing or too much.
+    /// A token is missing or unexpected.
     #[error("Invalid filter pattern: expected {expected} at '{found}'")]
     Expected {
-        /// The text that is allowed at this place.
+        /// The text that is allowed at this position.
         expected: &'static str,
         /// The text that was found; empty at the end of the pattern.
         found: String,
@@ -80,7 +81,7 @@ pub enum PatternError {
     Regex {
         /// The text between the percent signs.
         text: String,
-        /// The fault.
+        /// What is wrong with it.
         reason: String,
     },
     /// The pattern has more than [`REGEXES_MAX`] regular expressions.
@@ -117,7 +118,7 @@ enum Form {
 }
 
 impl Pattern {
-    /// Reads a pattern. An empty one matches every line: "If not provided, all the events are
+    /// Parses a pattern. An empty one matches every line: "If not provided, all the events are
     /// matched."
     pub fn parse(text: &str) -> Result<Self, PatternError> {
         if text.chars().nth(PATTERN_MAX).is_some() {
@@ -144,7 +145,7 @@ impl Pattern {
     }
 
     /// Returns the references to the values that the pattern itself compares or names: `$.a.b` for
-    /// lines that are JSON, `$name` for lines of fields.
+    /// lines that are JSON, `$name` for space-delimited lines.
     pub fn references(&self) -> Vec<String> {
         match &self.0 {
             Form::Terms(_) => Vec::new(),
@@ -153,8 +154,8 @@ impl Pattern {
         }
     }
 
-    /// Whether lines can have a value with this reference. A metric filter takes it from each line
-    /// that matches. Any selector is one for lines that are JSON.
+    /// Whether this reference can select a value in a line. A metric filter extracts it from each
+    /// matching line. For JSON lines, any selector is a valid reference.
     pub fn can_extract(&self, reference: &str) -> bool {
         match &self.0 {
             Form::Terms(_) => false,
@@ -163,7 +164,7 @@ impl Pattern {
         }
     }
 
-    /// Returns the texts of the values that references name in a matching line.
+    /// Returns the values that the references select in a matching line, as strings.
     pub fn extract(&self, line: &str, references: &[&str]) -> Vec<Option<String>> {
         match &self.0 {
             Form::Terms(_) => vec![None; references.len()],
@@ -181,7 +182,7 @@ impl Pattern {
     }
 }
 
-/// Returns the text between a first and a last character. Returns `None` if the text does not begin
+/// Returns the text between a first and a last character. Returns `None` if the text does not start
 /// with `open`.
 fn enclosed(text: &str, open: char, close: char) -> Result<Option<&str>, PatternError> {
     let Some(rest) = text.strip_prefix(open) else {

@@ -1,10 +1,10 @@
-//! Tests of properties that hold for any text, and for texts made of the parts of patterns.
+//! Property tests over arbitrary text, and over text built from pattern fragments.
 
 use proptest::prelude::*;
 
 use super::*;
 
-/// Returns a text of parts that have a meaning in patterns and lines, in any order.
+/// Returns a text of fragments that are significant in patterns and lines, in any order.
 fn pieces() -> impl Strategy<Value = String> {
     let piece = prop::sample::select(vec![
         "{",
@@ -103,8 +103,8 @@ fn regex_of(glob: &str) -> ::regex::Regex {
     ::regex::Regex::new(&format!("^{}$", glob.replace('*', ".*"))).unwrap()
 }
 
-/// The lines and patterns make backtracking matchers slow. A matcher with a time in proportion to
-/// the line needs a moment only.
+/// These lines and patterns make backtracking matchers slow. A linear-time matcher finishes
+/// quickly.
 #[test]
 fn hostile_lines_are_matched_in_a_moment() {
     let line = "a".repeat(1 << 20);

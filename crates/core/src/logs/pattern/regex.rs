@@ -1,5 +1,5 @@
-//! Regular expressions of filter patterns. They are a part of the expressions of the regex crate.
-//! Each piece is translated on its own, so that no expression works here that AWS does not support.
+//! Regular expressions of filter patterns. They are a subset of the regex crate's syntax. Each
+//! piece is translated on its own, so that no expression works here that AWS does not support.
 
 use std::iter::Peekable;
 use std::str::Chars;
@@ -8,10 +8,10 @@ use hearth_bounded::regex as bounded;
 
 use super::PatternError;
 
-/// Largest number in `{m,n}`. Ours.
+/// Largest number in `{m,n}`. Hearth's own limit.
 const REPEAT_MAX: u32 = 1_000;
 
-/// "Supported symbol characters". A blank is not in that list, but it is in AWS's examples:
+/// "Supported symbol characters". A space is not in that list, but it is in AWS's examples:
 /// `%^starting|^shutting down%`.
 const SYMBOLS: &str = ":_#=@/;,- ";
 /// "Supported operators". "The ( and ) operators are not supported."
@@ -22,7 +22,7 @@ const OPERATORS: &str = "^$?[]{}|\\*+.";
 pub(super) struct Regex(bounded::Regex);
 
 impl Regex {
-    /// Reads the text between percent signs.
+    /// Parses the text between percent signs.
     pub(super) fn parse(text: &str) -> Result<Self, PatternError> {
         let bad = |reason: String| PatternError::Regex {
             text: text.to_owned(),
@@ -78,8 +78,8 @@ fn literal(c: char, out: &mut String) -> Result<(), Reason> {
     Ok(())
 }
 
-/// Reads the part after a backslash. Classes are those of ASCII: "%\d% is equivalent to %[0-9]%",
-/// "%\w% is equivalent to %[a-zA-Z_0-9]%".
+/// Parses the part after a backslash. Classes are ASCII: "%\d% is equivalent to %[0-9]%", "%\w% is
+/// equivalent to %[a-zA-Z_0-9]%".
 fn escaped(chars: &mut Peekable<Chars<'_>>, out: &mut String) -> Result<(), Reason> {
     let Some(c) = chars.next() else {
         return Err("it ends with a backslash");

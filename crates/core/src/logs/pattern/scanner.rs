@@ -1,4 +1,4 @@
-//! A reader of patterns from left to right. It counts the parts that have a limit.
+//! A left-to-right scanner for patterns. It counts the elements that have a limit.
 
 use super::regex::Regex;
 use super::{PatternError, REGEXES_MAX, TERMS_MAX, WILDCARDS_MAX};
@@ -34,7 +34,7 @@ impl<'a> Scanner<'a> {
         self.rest.chars().next()
     }
 
-    /// Skips blanks. Returns whether anything follows.
+    /// Skips whitespace. Returns whether anything follows.
     pub(super) fn skip_blanks(&mut self) -> bool {
         self.rest = self.rest.trim_start();
         !self.rest.is_empty()
@@ -47,7 +47,7 @@ impl<'a> Scanner<'a> {
         rest.is_some()
     }
 
-    /// Skips this text. The error says that it was expected.
+    /// Consumes this text, or fails with an error saying that it was expected.
     pub(super) fn need(&mut self, text: &'static str) -> Result<(), PatternError> {
         if self.eat(text) {
             return Ok(());
@@ -55,7 +55,7 @@ impl<'a> Scanner<'a> {
         Err(self.expected(text))
     }
 
-    /// Takes characters as long as `is_such` accepts them.
+    /// Consumes characters as long as `is_such` accepts them.
     pub(super) fn take_while(&mut self, is_such: impl Fn(char) -> bool) -> &'a str {
         let end = self.rest.find(|c| !is_such(c)).unwrap_or(self.rest.len());
         let (taken, rest) = self.rest.split_at(end);
@@ -63,7 +63,8 @@ impl<'a> Scanner<'a> {
         taken
     }
 
-    /// Returns the text up to the closing mark. The opening mark was read already.
+    /// Returns the text up to the closing delimiter. The opening delimiter has already been
+    /// consumed.
     fn until(&mut self, mark: char, expected: &'static str) -> Result<&'a str, PatternError> {
         let Some((text, rest)) = self.rest.split_once(mark) else {
             return Err(self.expected(expected));
@@ -98,7 +99,7 @@ impl<'a> Scanner<'a> {
         Err(self.expected("a closing quotation mark"))
     }
 
-    /// Reads a text in apostrophes, if one is next.
+    /// Reads a single-quoted string, if one is next.
     pub(super) fn apostrophed(&mut self) -> Result<Option<&'a str>, PatternError> {
         if !self.eat("'") {
             return Ok(None);
@@ -130,13 +131,13 @@ impl<'a> Scanner<'a> {
         )
     }
 
-    /// Returns the error that another text is expected here.
+    /// Returns an error saying that another text was expected here.
     pub(super) fn expected(&self, expected: &'static str) -> PatternError {
         let found = self.rest.chars().take(20).collect();
         PatternError::Expected { expected, found }
     }
 
-    /// Returns the error that the next character is not allowed here.
+    /// Returns an error saying that the next character is not allowed here.
     pub(super) fn unexpected(&self) -> PatternError {
         PatternError::Characters(self.rest.chars().take(1).collect())
     }

@@ -52,7 +52,7 @@ impl Selector {
         Ok(Self(steps))
     }
 
-    /// Reads a text that is one selector.
+    /// Parses a text that consists of exactly one selector.
     pub(super) fn read(text: &str) -> Option<Self> {
         let mut scanner = Scanner::new(text);
         let selector = Self::parse(&mut scanner).ok()?;

@@ -19,7 +19,7 @@ impl Term {
     }
 }
 
-/// The terms by their use.
+/// The terms, grouped by their role.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Terms {
     /// "log events where messages contain the words ERROR and ARGUMENTS".
@@ -74,7 +74,7 @@ fn term(scanner: &mut Scanner<'_>) -> Result<Term, PatternError> {
         if phrase.is_empty() {
             return Err(PatternError::Characters("\"\"".to_owned()));
         }
-        // "You can match everything in your log events with double quotation marks", with a blank
+        // "You can match everything in your log events with double quotation marks", with a space
         // between them.
         let is_blank = phrase.trim().is_empty();
         return Ok(Term::Phrase(if is_blank { String::new() } else { phrase }));

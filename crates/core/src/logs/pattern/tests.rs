@@ -1,4 +1,4 @@
-//! Patterns of terms and of fields, with the examples of AWS's guide.
+//! Term patterns and space-delimited patterns, with the examples from AWS's guide.
 
 use super::*;
 

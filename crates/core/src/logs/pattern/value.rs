@@ -42,12 +42,12 @@ pub(super) struct Comparison {
     expected: Expected,
 }
 
-/// Reads a number. "You can use integers that contain plus ("+") or minus ("-") symbols and follow
+/// Parses a number. "You can use integers that contain plus ("+") or minus ("-") symbols and follow
 /// scientific notation." Fractions are allowed too. Returns `None` if the text is not a number, or
 /// if the number is too large.
 pub(super) fn number(text: &str) -> Option<f64> {
     let is_of_number = |b: u8| b.is_ascii_digit() || matches!(b, b'+' | b'-' | b'.' | b'e' | b'E');
-    // Rust also reads `inf` and `nan` as numbers; they are refused here.
+    // Rust also parses `inf` and `nan` as numbers; they are rejected here.
     if !text.bytes().all(is_of_number) {
         return None;
     }
@@ -55,8 +55,8 @@ pub(super) fn number(text: &str) -> Option<f64> {
 }
 
 /// Whether a value without quotation marks may have this character. All characters without a
-/// meaning of their own are allowed. AWS's guide asks for quotation marks about all "types other
-/// than alphanumeric characters and the underscore symbol", but its own examples do without them.
+/// special meaning are allowed. AWS's guide asks for quotation marks around all "types other than
+/// alphanumeric characters and the underscore symbol", but its own examples omit them.
 fn is_of_value(c: char) -> bool {
     !c.is_whitespace() && !"\"%,()[]{}=<>!&|".contains(c)
 }

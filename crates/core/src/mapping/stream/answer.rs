@@ -1,4 +1,4 @@
-//! A function's answer to a batch of records.
+//! A function's response to a batch of records.
 
 use std::collections::BTreeSet;
 
@@ -19,12 +19,12 @@ pub enum Verdict {
     },
     /// The function failed.
     Failed {
-        /// The number of records at the beginning that are processed all the same.
+        /// The number of leading records that were processed despite the failure.
         done: usize,
         /// The new state of the window, after these records.
         state: Option<String>,
     },
-    /// The function did not take the batch: it was throttled, or Hearth had an error.
+    /// The function did not accept the batch: it was throttled, or Hearth had an error.
     Refused,
 }
 
@@ -41,7 +41,7 @@ impl Verdict {
         state: None,
     };
 
-    /// Returns the result of an answer without an error.
+    /// Returns the result of a response without an error.
     ///
     /// "If your response returns multiple `batchItemFailures`, Lambda uses the lowest sequence
     /// number as the checkpoint. Lambda then retries all records starting from that checkpoint."

@@ -1,6 +1,6 @@
-//! The document for the destination of records that are given up. The members and their order are
-//! recorded from AWS. The document of a pipe names the pipe and the reason alone.
-//! Source: <https://docs.aws.amazon.com/lambda/latest/dg/kinesis-on-failure-destination.html>.
+//! The document sent to the on-failure destination for discarded records. The fields and their
+//! order are recorded from AWS. A pipe's document has only the pipe and the reason. Source:
+//! <https://docs.aws.amazon.com/lambda/latest/dg/kinesis-on-failure-destination.html>.
 
 use serde::Serialize;
 use serde_json::Value;
@@ -12,18 +12,18 @@ use super::tumbling::in_seconds;
 use crate::Arn;
 use crate::ids::{UnixMs, timestamp};
 
-/// The reason why records are given up.
+/// Why records are discarded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Condition {
-    /// The function failed as often as it may.
+    /// The function failed on every allowed attempt.
     RetryAttemptsExhausted,
     /// The records are too old.
     RecordAgeExceeded,
-    /// A record of a topic is larger than an event may be.
+    /// A topic record exceeds the maximum event size.
     MaximumPayloadSizeExceeded,
 }
 
-/// Records that are given up.
+/// Records that are discarded.
 #[derive(Clone, Copy, Debug)]
 pub struct Failure<'a> {
     /// The time of the decision.
@@ -36,7 +36,7 @@ pub struct Failure<'a> {
     pub origin: Origin<'a>,
     /// The ARN of the function with the qualifier of the mapping, or the ARN of the pipe.
     pub receiver_arn: &'a str,
-    /// The id of a request, for records that no request was made with.
+    /// The request id to report for records that were never sent in a request.
     pub request_id: &'a str,
     /// The topic, if the source is a cluster of Apache Kafka.
     pub topic: Option<&'a KafkaTopic>,

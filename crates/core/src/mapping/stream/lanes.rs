@@ -8,8 +8,8 @@
 //!                                                                    +--> GiveUp -> Done
 //! ```
 //!
-//! A lane has one batch at a time, so that records with the same key keep their order. The position
-//! of the shard is before the first record that is not settled.
+//! A lane runs one batch at a time, so that records with the same key keep their order. The
+//! position of the shard is before the first record that is not settled.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -19,30 +19,31 @@ use super::{Condition, Origin, Position, Progress, Record, StreamRules, Verdict}
 use crate::ids::{MonotonicMs, UnixMs};
 use crate::limits::SYNC_REQUEST_MAX_BYTES;
 
-/// Most bytes of records in memory before no more are read. The limit is ours: it leaves room for
-/// the next event while one runs.
+/// The maximum bytes of records in memory before reading pauses. This is Hearth's own limit: it
+/// leaves room for the next event while one runs.
 const BYTES_MAX: usize = 2 * SYNC_REQUEST_MAX_BYTES;
-/// Most records that are read and not settled, besides the batches that run. The limit is ours: so
-/// many records run again if the reader dies while one key fails.
+/// The maximum number of records that are read but not settled, besides running batches. This is
+/// Hearth's own limit: that many records are processed again if the reader dies while one key is
+/// failing.
 const OPEN_MAX: usize = 10_000;
-/// Room of an event for everything but its records and the state of its window. The names of a
-/// cluster's servers take most of it.
+/// Bytes reserved in an event for everything but its records and the state of its window. The names
+/// of a cluster's servers take most of it.
 const FRAME_BYTES: usize = 4_096;
-/// Bounds of the pause after an error of the function. AWS names none.
+/// Minimum and maximum backoff after a function error. AWS documents none.
 const FAILED_MS: (u64, u64) = (500, 30_000);
-/// Bounds of the pause after the function did not take a batch.
+/// Minimum and maximum backoff after a batch was rejected.
 const REFUSED_MS: (u64, u64) = (100, 5_000);
 
 /// The current time on both clocks.
 #[derive(Clone, Copy, Debug)]
 pub struct Now {
-    /// The time for pauses.
+    /// The time used for backoff.
     pub monotonic: MonotonicMs,
-    /// The time that the ages of records are counted to.
+    /// The time used to compute record ages.
     pub unix: UnixMs,
 }
 
-/// The last answer of the function to a batch.
+/// The function's last response to a batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Answered {
     /// The id of the request.
@@ -55,7 +56,7 @@ pub struct Answered {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Entry {
-    /// The number of the record in the order of the shard.
+    /// The record's sequence index within the shard.
     number: u64,
     /// The time at which the record was read.
     since: MonotonicMs,
@@ -69,10 +70,10 @@ pub struct Batch {
     part: Part,
     /// Attempts that the function failed.
     attempts: u32,
-    /// Attempts in a row that the function did not take.
+    /// Consecutive attempts that were rejected.
     refusals: u32,
     due: MonotonicMs,
-    /// The function's last answer to these records.
+    /// The function's last response to these records.
     pub last: Option<Answered>,
 }
 
@@ -101,7 +102,7 @@ impl Batch {
         self.part == Part::Records
     }
 
-    /// Takes the first `count` records off the batch. They keep the batch's attempts.
+    /// Splits the first `count` records off the batch. They keep the batch's attempts.
     fn take_first(&mut self, count: usize) -> Self {
         let rest = self.entries.split_off(count);
         Self {
@@ -112,16 +113,16 @@ impl Batch {
     }
 }
 
-/// The task for a batch.
+/// What to do with a batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Task {
-    /// The function gets the records.
+    /// Invoke the function with the records.
     Run,
-    /// The destination of failures gets a document. Then the records are settled.
+    /// Send a document to the on-failure destination, then settle the records.
     GiveUp(Condition),
 }
 
-/// A batch with its task. It comes back by [`Lanes::over`].
+/// A batch with its action. It is handed back through [`Lanes::over`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Job {
     /// The task.
@@ -191,7 +192,7 @@ impl Lanes {
         }
     }
 
-    /// Whether more records are to be read.
+    /// Whether more records should be read.
     pub fn has_room(&self) -> bool {
         let running = self.rules.lanes * self.rules.batch_size;
         !self.is_ended && self.bytes < BYTES_MAX && self.open.len() < OPEN_MAX.max(2 * running)
@@ -216,13 +217,12 @@ impl Lanes {
         }
     }
 
-    /// Whether all records of the shard are settled, and no more come.
+    /// Whether all records of the shard are settled, and no more will arrive.
     pub fn is_finished(&self) -> bool {
         self.is_ended && self.open.is_empty() && self.window.is_none()
     }
 
-    /// Takes records that were read after those before. Records without JSON did not pass the
-    /// filters.
+    /// Appends newly read records. Records without JSON did not pass the filters.
     pub fn take(&mut self, records: Vec<Record>, now: Now) {
         for record in records {
             let number = self.first + self.open.len() as u64;
@@ -242,18 +242,19 @@ impl Lanes {
         self.advance();
     }
 
-    /// Whether a record is older than those that the mapping wants. DynamoDB tells seconds only.
+    /// Whether a record is older than those that the mapping wants. DynamoDB reports only whole
+    /// seconds.
     fn is_before(&self, record: &Record) -> bool {
         let since = self.rules.since;
         since.is_some_and(|since| record.at.0.saturating_add(1_000) <= since.0)
     }
 
-    /// Notes that the shard has no more records than those that were taken.
+    /// Records that the shard has no records beyond those already added.
     pub fn end(&mut self) {
         self.is_ended = true;
     }
 
-    /// Moves the position over settled records.
+    /// Advances the position past settled records.
     fn advance(&mut self) {
         while let Some((sequence, _)) = self.open.pop_front_if(|(_, is_settled)| *is_settled) {
             self.position = Position::After(sequence);
@@ -293,7 +294,7 @@ impl Lanes {
             rules.age_max_ms.is_some_and(|most_ms| age_ms > most_ms)
         };
         let old = batch.records().take_while(|record| is_old(record)).count();
-        // A window ends only by a successful invocation, so its end is never given up.
+        // Only a successful invocation closes a window, so the final invocation is never abandoned.
         let is_exhausted = rules.retries_max.is_some_and(|most| batch.attempts > most);
         let (task, batch) = if old > 0 {
             let old = batch.take_first(old);
@@ -317,7 +318,7 @@ impl Lanes {
         })
     }
 
-    /// Makes a batch of waiting records, if it is full or has waited long enough.
+    /// Builds a batch of waiting records, if it is full or has waited long enough.
     fn gather(&mut self, lane: usize, now: Now) -> Option<Batch> {
         let queue = &mut self.lanes[lane].queue;
         let of_part = |part| {
@@ -357,7 +358,7 @@ impl Lanes {
                 room = room.saturating_sub(bytes);
                 fits
             });
-        // A record that is too large alone is refused when the event is run.
+        // A record that is too large on its own is rejected when the function is invoked.
         let count = fitting.count().max(1);
         let waited_ms = now.monotonic.since(queue.front()?.since);
         is_full |= count >= self.rules.batch_size || self.is_ended;
@@ -388,7 +389,7 @@ impl Lanes {
         waits.min()
     }
 
-    /// Takes a batch back with its result.
+    /// Completes a batch with its result.
     pub fn over(&mut self, job: Job, verdict: Verdict, now: Now) {
         let Job {
             task,
@@ -415,7 +416,7 @@ impl Lanes {
                 self.is_ok = Some(false);
                 batch.refusals = 0;
                 if done > 0 {
-                    // The rest is a new batch with attempts of its own, as at AWS.
+                    // The rest is a new batch with its own attempt count, as in AWS.
                     let settled = batch.take_first(done);
                     batch.attempts = 0;
                     self.end_part(batch.part, state);
@@ -434,7 +435,7 @@ impl Lanes {
         }
     }
 
-    /// Takes the state that the function returned, or ends the window.
+    /// Stores the state that the function returned, or closes the window.
     fn end_part(&mut self, part: Part, state: Option<String>) {
         match (part, &mut self.window) {
             (Part::Final, window) => *window = None,
@@ -445,7 +446,7 @@ impl Lanes {
     }
 }
 
-/// Returns a pause that doubles with each attempt before.
+/// Returns a delay that doubles with each previous attempt.
 fn pause_ms((least, most): (u64, u64), before: u32) -> u64 {
     least.saturating_mul(1 << before.min(20)).min(most)
 }

@@ -65,7 +65,7 @@ fn after(number: u64) -> Position {
 }
 
 /// Runs the batches one after the other as soon as they are due, for at most a minute. Returns the
-/// records of each run, and those that were given up.
+/// records of each run, and those that were discarded.
 fn play(
     lanes: &mut Lanes,
     mut answer: impl FnMut(&[u64]) -> Verdict,

@@ -1,10 +1,10 @@
 //! The rules for a mapping of a stream: DynamoDB Streams, Kinesis, or a topic of Apache Kafka,
 //! whose partitions are read as shards. `shards` says which shards are read, and from which
 //! position. `record` has the records as functions get them, and `topic` those of topics. `lanes`
-//! decides which records a function gets together, what comes again and what is given up.
-//! `tumbling` has the windows with a state. `answer` understands a function's answer. `failure` has
-//! the document for the destination of failures. `pace` has the pauses between reads.
-//! Source: <https://docs.aws.amazon.com/lambda/latest/dg/with-kinesis.html>.
+//! decides which records a function gets together, what is retried and what is discarded.
+//! `tumbling` has stateful windows. `answer` parses a function's response. `failure` has the
+//! document for the on-failure destination. `pace` has the pauses between reads. Source:
+//! <https://docs.aws.amazon.com/lambda/latest/dg/with-kinesis.html>.
 
 mod answer;
 mod failure;
@@ -29,42 +29,42 @@ pub use record::{DynamoDbRecord, KinesisRecord, Origin, Record};
 pub use shards::{Position, Progress, SOURCE, Shard, next};
 pub use topic::{KafkaRecord, KafkaTopic};
 
-/// Most records in a batch if a mapping names no number.
+/// The default batch size.
 const BATCH_DEFAULT: usize = 100;
-/// Most retries for a topic with a destination of failures: "When you configure both infinite
-/// retries and an on-failure destination, Lambda automatically applies a maximum of 10 retry
-/// attempts".
+/// The maximum number of retries for a topic with an on-failure destination: "When you configure
+/// both infinite retries and an on-failure destination, Lambda automatically applies a maximum of
+/// 10 retry attempts".
 const TOPIC_RETRIES_MAX: u32 = 10;
 
 /// The settings of a mapping for its stream.
 #[derive(Clone, Debug, PartialEq)]
 pub struct StreamRules {
-    /// Most records in one batch.
+    /// The maximum number of records per batch.
     pub batch_size: usize,
     /// Longest wait for more records of a batch, milliseconds.
     pub wait_ms: u64,
-    /// Most batches of one shard at a time: `ParallelizationFactor`.
+    /// The maximum number of concurrent batches per shard: `ParallelizationFactor`.
     pub lanes: usize,
-    /// Most attempts after the first. `None`: the records' age alone ends the attempts.
+    /// The maximum number of retries. `None`: only the records' age limits retries.
     pub retries_max: Option<u32>,
-    /// Age at which a record is given up, milliseconds. `None`: never.
+    /// Age at which a record is discarded, milliseconds. `None`: never.
     pub age_max_ms: Option<u64>,
-    /// Whether a batch that failed is divided in two.
+    /// Whether a failed batch is split in two.
     pub bisects: bool,
     /// Whether the function reports the records that it could not process.
     pub reports_failures: bool,
     /// Length of tumbling windows, milliseconds. `None`: there are none.
     pub tumbling_ms: Option<u64>,
-    /// The time before which records are left out. `None`: all records count.
+    /// The time before which records are skipped. `None`: all records count.
     pub since: Option<UnixMs>,
     /// The filters of the records.
     pub filters: Filters,
-    /// The ARN of the destination of records that are given up.
+    /// The ARN of the destination for discarded records.
     pub on_failure: Option<String>,
 }
 
 impl StreamRules {
-    /// Returns the settings of a mapping of a stream.
+    /// Returns the settings of a stream mapping.
     pub fn of(mapping: &Mapping) -> Self {
         let members = &mapping.members;
         let number = |name: &str| members.get::<i64>(name).and_then(|n| u64::try_from(n).ok());
@@ -73,7 +73,8 @@ impl StreamRules {
         let destinations: Value = members.get("DestinationConfig").unwrap_or_default();
         let on_failure = destinations["OnFailure"]["Destination"].as_str();
         let tumbling_ms = seconds("TumblingWindowInSeconds").filter(|ms| *ms > 0);
-        // The state of a window passes from one batch to the next, so there is one at a time.
+        // The state of a window passes from one batch to the next, so only one batch runs at a
+        // time.
         let lanes = match tumbling_ms {
             None => members.get("ParallelizationFactor").unwrap_or(1),
             Some(_) => 1,
@@ -93,7 +94,7 @@ impl StreamRules {
             reports_failures: types.iter().any(|kind| kind == "ReportBatchItemFailures"),
             tumbling_ms,
             since: match Position::first(mapping) {
-                // Senders set the times of a topic's records.
+                // Producers set the timestamps of a topic's records.
                 Position::Since(at) if !is_topic => Some(at),
                 Position::Since(_) | Position::Oldest | Position::After(_) | Position::End => None,
             },

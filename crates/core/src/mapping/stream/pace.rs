@@ -1,19 +1,20 @@
-//! The pauses between the reads of a shard. Some servers wait for records before they answer, so
-//! their readers need no pause. Other servers answer at once, and limit the number of reads.
+//! The pauses between the reads of a shard. Some servers wait for records before they respond, so
+//! their readers need no pause. Other servers respond immediately, and limit the number of reads.
 
 /// The interval between two reads at a server that does not wait, in milliseconds. "Each shard can
 /// support up to five read transactions per second".
 const READ_EVERY_MS: u64 = 250;
-/// The number of records that DynamoDB returns at most. More may wait behind so many.
+/// The maximum number of records that DynamoDB returns. After a full read, more may be waiting.
 const FULL: usize = 1_000;
 
-/// The pace of one shard's reader.
+/// The read pacing of one shard's reader.
 #[derive(Clone, Copy, Debug)]
 pub struct Pace {
     /// The shortest time of an empty read at a server that waits, in milliseconds.
     waited_ms: u64,
-    /// Whether the server waits. Only an empty read shows that, and a busy shard at such a server
-    /// has none. So every server waits until an empty read shows the opposite.
+    /// Whether the server long-polls. Only an empty read reveals that, and a busy shard on such a
+    /// server has none. So every server is assumed to long-poll until an empty read shows
+    /// otherwise.
     waits: bool,
 }
 
@@ -26,7 +27,7 @@ impl Pace {
         }
     }
 
-    /// Notes a read, and returns the pause before the next one in milliseconds.
+    /// Records a read, and returns the pause before the next one in milliseconds.
     pub fn pause_ms(&mut self, records: usize, took_ms: u64) -> u64 {
         if records == 0 {
             self.waits = took_ms >= self.waited_ms;

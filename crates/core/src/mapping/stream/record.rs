@@ -17,7 +17,7 @@ use crate::mapping::Filters;
 pub struct Record {
     /// The sequence number, which is unique in the shard.
     pub sequence: String,
-    /// The time at which the stream got the record.
+    /// The time at which the stream received the record.
     pub at: UnixMs,
     /// The hash of the key. Records with the same key keep their order.
     pub key: u64,
@@ -26,7 +26,7 @@ pub struct Record {
     pub json: String,
 }
 
-/// The origin of records, which each of them names.
+/// The source of records, which each record includes.
 #[derive(Clone, Copy, Debug)]
 pub struct Origin<'a> {
     /// The ARN that the mapping names.
@@ -51,7 +51,7 @@ pub struct KinesisRecord {
     partition_key: String,
 }
 
-/// A record as DynamoDB Streams returns it. Its members are those of the event.
+/// A record as DynamoDB Streams returns it. Its fields are those of the event.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(transparent)]
 pub struct DynamoDbRecord(Map<String, Value>);
@@ -103,8 +103,8 @@ pub(super) fn text(value: &impl Serialize) -> String {
 }
 
 impl KinesisRecord {
-    /// Returns the record for a function. Filters see the members of `kinesis`, with the data as
-    /// JSON. "Lambda drops the record" if its data are no JSON and a filter looks into them.
+    /// Returns the record for a function. Filters see the fields of `kinesis`, with the data as
+    /// JSON. "Lambda drops the record" if its data is not JSON and a filter inspects it.
     pub fn record(&self, origin: Origin<'_>, filters: &Filters) -> Record {
         let part = KinesisPart {
             kinesis_schema_version: "1.0",

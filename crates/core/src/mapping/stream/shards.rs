@@ -19,16 +19,16 @@ pub struct Shard {
     pub parents: Vec<String>,
 }
 
-/// The place in a shard from which a mapping reads on.
+/// The position in a shard from which a mapping resumes reading.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Position {
     /// The oldest record.
     Oldest,
     /// The first record of this time or later.
     Since(UnixMs),
-    /// The record after that with this sequence number.
+    /// The record after the one with this sequence number.
     After(String),
-    /// All records of the shard are processed, and no more come.
+    /// All records of the shard are processed, and no more will arrive.
     End,
 }
 
@@ -45,8 +45,8 @@ pub struct Progress {
     pub problem: Option<String>,
 }
 
-/// The name that stands for the whole source in the place of a shard. Its document has the result
-/// that the mapping shows. It is the first of a list.
+/// The name that stands for the whole source in place of a shard. Its document has the result that
+/// the mapping shows. It sorts first in a listing.
 pub const SOURCE: &str = "-";
 
 impl Stored for Progress {
@@ -54,7 +54,7 @@ impl Stored for Progress {
 }
 
 impl Progress {
-    /// Returns the name of the document for a shard. It begins with the id of the mapping.
+    /// Returns the name of the document for a shard. It starts with the id of the mapping.
     pub fn name(mapping: &str, shard: &str) -> String {
         format!("{mapping}/{shard}")
     }
@@ -83,7 +83,7 @@ impl Progress {
 
 impl Position {
     /// Returns the position in a shard that was never read. A mapping that starts with the latest
-    /// records gets all records since it was made. Otherwise the records before the first read
+    /// records gets all records since it was created. Otherwise the records before the first read
     /// would be lost.
     pub fn first(mapping: &Mapping) -> Self {
         let members = &mapping.members;
@@ -99,8 +99,8 @@ impl Position {
     }
 }
 
-/// Returns the shards whose reading begins now: those that are neither `read` nor `ended`, and
-/// whose parents have ended or no longer exist.
+/// Returns the shards to start reading now: those that are neither `read` nor `ended`, and whose
+/// parents have ended or no longer exist.
 pub fn next<'a>(
     listed: &'a [Shard],
     read: &BTreeSet<String>,

@@ -17,9 +17,9 @@ use crate::mapping::{Filters, Mapping, header};
 pub struct KafkaTopic {
     /// The name.
     pub name: String,
-    /// The servers that know the cluster, each as `host:port`.
+    /// The cluster's bootstrap servers, each as `host:port`.
     pub servers: Vec<String>,
-    /// The ARN of a cluster of Amazon MSK. `None`: the cluster is self-managed.
+    /// The ARN of an Amazon MSK cluster. `None`: the cluster is self-managed.
     arn: Option<String>,
 }
 
@@ -28,9 +28,9 @@ pub struct KafkaTopic {
 pub struct KafkaRecord {
     /// The number of the partition.
     pub partition: i32,
-    /// The place in the partition.
+    /// The offset in the partition.
     pub offset: i64,
-    /// The time that the record has, milliseconds since 1970.
+    /// The record's timestamp, in milliseconds since 1970.
     pub unix_ms: i64,
     /// The key.
     pub key: Option<Vec<u8>>,
@@ -66,7 +66,7 @@ impl KafkaTopic {
         }
     }
 
-    /// Returns the id of a partition, as events have it.
+    /// Returns the id of a partition, as it appears in events.
     pub fn shard(&self, partition: i32) -> String {
         format!("{}-{partition}", self.name)
     }
@@ -90,8 +90,8 @@ impl KafkaTopic {
         format!(r#"{{{source},"bootstrapServers":{servers},"records":{{{shard}:[{records}]}}}}"#)
     }
 
-    /// Returns the part of a document about failures that describes the batch.
-    /// Source: <https://docs.aws.amazon.com/lambda/latest/dg/kafka-on-failure.html>.
+    /// Returns the part of a failure document that describes the batch. Source:
+    /// <https://docs.aws.amazon.com/lambda/latest/dg/kafka-on-failure.html>.
     pub(super) fn batch_info(&self, shard: &str, batch: &Batch) -> Value {
         let (first, last) = (batch.records().next(), batch.records().last());
         let offset = |record: Option<&Record>| record.map(|record| record.sequence.clone());
@@ -114,7 +114,7 @@ impl KafkaTopic {
     }
 
     /// Returns a record for a function. Filters see the value as JSON: "Lambda drops the record" if
-    /// its value is no JSON and a filter looks into it.
+    /// its value is not JSON and a filter inspects it.
     pub fn record(&self, record: &KafkaRecord, filters: &Filters) -> Record {
         let encode = |bytes: &Option<Vec<u8>>| bytes.as_ref().map(|bytes| STANDARD.encode(bytes));
         let headers = record.headers.iter();

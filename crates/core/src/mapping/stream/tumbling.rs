@@ -1,9 +1,9 @@
 //! Tumbling windows: a function gets the records of a window together with the state that it
-//! returned for the records before. The window ends with an invocation without records.
+//! returned for the previous records. The window ends with an invocation without records.
 //!
 //! The position of a shard stays before a window until the window has ended. So the state is never
-//! stored: another reader begins the window again, with its first record.
-//! Source: <https://docs.aws.amazon.com/lambda/latest/dg/services-kinesis-windows.html>.
+//! stored: another reader restarts the window from its first record. Source:
+//! <https://docs.aws.amazon.com/lambda/latest/dg/services-kinesis-windows.html>.
 
 use serde::Serialize;
 use serde_json::value::RawValue;
@@ -13,7 +13,7 @@ use crate::ids::{UnixMs, timestamp};
 /// The largest state. "Your state can be a maximum of 1 MB per shard. If it exceeds that size,
 /// Lambda terminates the window early."
 pub(super) const STATE_MAX_BYTES: usize = 1 << 20;
-/// The time for the last records of a window to arrive, milliseconds.
+/// The grace period for a window's last records to arrive, in milliseconds.
 const LATE_MS: u64 = 1_000;
 const NO_STATE: &str = "{}";
 
@@ -25,7 +25,7 @@ pub(super) enum Part {
     Records,
     /// The end of the window.
     Final,
-    /// The end of a state that is too large. The window goes on with a new state.
+    /// Early termination because the state is too large. The window continues with a new state.
     Early,
 }
 
@@ -85,17 +85,17 @@ impl Window {
         self.end_ms.saturating_add(LATE_MS).saturating_sub(now.0)
     }
 
-    /// Whether the state is too large to go on with.
+    /// Whether the state is too large to continue.
     pub(super) fn is_full(&self) -> bool {
         self.state.len() > STATE_MAX_BYTES
     }
 
-    /// Takes the state that the function returned. `None` begins a new state.
+    /// Stores the state that the function returned. `None` starts a new state.
     pub(super) fn set(&mut self, state: Option<String>) {
         self.state = state.unwrap_or_else(|| NO_STATE.to_owned());
     }
 
-    /// Returns the members that an event has besides its records, JSON without the first brace.
+    /// Returns the fields that an event has besides its records, as JSON without the opening brace.
     pub(super) fn members(&self, part: Part, source_arn: &str, shard: &str) -> String {
         let members = Members {
             window: Bounds {

@@ -17,8 +17,8 @@ const SATURATED_AFTER_MS: u64 = 500;
 const RETRY_AFTER_S: u32 = 1;
 
 impl VersionQueue {
-    /// Notes how many sandboxes of the version a worker has begun in all. Sandboxes that other
-    /// gateways requested count here too.
+    /// Records how many sandboxes of the version a worker has started in total. Sandboxes that
+    /// other gateways requested count here too.
     pub(crate) fn on_begun(&self, worker: &Arc<Worker>, begun: u64, now: MonotonicMs) {
         let mut state = self.state();
         let row = state.row(worker);
@@ -28,8 +28,8 @@ impl VersionQueue {
         }
     }
 
-    /// Handles the leader's answer that the pool's limit is reached. The invocations without a free
-    /// permit are refused, the last ones first. `workers` are all workers with permits.
+    /// Handles the leader's response that the pool's limit is reached. The invocations without a
+    /// free permit are rejected, the last ones first. `workers` are all workers with permits.
     pub(crate) fn throttle(&self, workers: &[Arc<Worker>], reason: &str, now: MonotonicMs) {
         let mut state = self.state();
         let pools = Arc::clone(&state.terms.pools);
@@ -86,7 +86,7 @@ impl State {
         most.min(in_time(served, deadline.since(now)))
     }
 
-    /// Refuses the invocations that will get no sandbox in time: no sandbox can be added, or not
+    /// Rejects the invocations that will get no sandbox in time: no sandbox can be added, or not
     /// enough at once.
     pub(super) fn shed(&mut self, now: MonotonicMs) {
         if self.is_saturated(now) {
@@ -157,7 +157,7 @@ impl State {
         usize::try_from(free.fold(0, u32::saturating_add)).unwrap_or(usize::MAX)
     }
 
-    /// Notes how many sandboxes could not be placed. The queue is not saturated if a worker has
+    /// Records how many sandboxes could not be placed. The queue is not saturated if a worker has
     /// memory for one more sandbox, or has not sent a report yet. The memory also counts if the
     /// worker can only start the sandbox later.
     pub(super) fn note_saturation(&mut self, unplaced: u32, memory_mib: u32, now: MonotonicMs) {

@@ -1,7 +1,7 @@
 //! The queue of one function version, or of one tenant of it, with the known state of its
-//! sandboxes. Each version has one lock, which is held for a few lines of code and never over an
-//! await. `crate::rules` decides which worker is taken and how many sandboxes are
-//! started. This module keeps their tables and carries out their decisions.
+//! sandboxes. Each version has one lock, which is held for a few lines of code and never across an
+//! await. `crate::rules` decides which worker is chosen and how many sandboxes are started. This
+//! module keeps their tables and applies their decisions.
 
 mod limits;
 mod row;
@@ -30,23 +30,23 @@ pub(crate) use self::row::Free;
 pub(crate) use self::slot::Slot;
 pub(crate) use self::terms::Terms;
 
-/// The time after which a requested start that no report shows is taken as lost, and requested
+/// The time after which a requested start that no report shows is considered lost, and requested
 /// again.
 const START_ASK_TTL_MS: u64 = 1_000;
 
-/// The maximum number of blank rows: rows of workers of which nothing is known. The first limit is
-/// for an empty queue, the second one for a queue with waiting invocations. In a cluster with no
-/// more workers than that, all are looked at each time.
+/// The maximum number of blank rows: rows of workers about which nothing is known. The first limit
+/// is for an empty queue, the second one for a queue with waiting invocations. In a cluster with no
+/// more workers than that, all are checked each time.
 const BLANK_ROWS_IDLE: usize = 16;
 const BLANK_ROWS_MAX: usize = 96;
 
-/// The pause before the next request to a worker that refused a start, by the reason.
+/// The pause before the next request to a worker that rejected a start, by rejection reason.
 const NO_MEMORY_PAUSE_MS: u64 = 250;
 const UNKNOWN_VERSION_PAUSE_MS: u64 = 50;
 const NOT_RUNNABLE_PAUSE_MS: u64 = 2_000;
 
-/// The minimum time between two lookups of the function because workers do not know the version
-/// that is waited for.
+/// The minimum time between two lookups of the function triggered by workers not knowing the
+/// awaited version.
 const REFRESH_EVERY_MS: u64 = 1_000;
 
 /// The reason why a worker does not start a sandbox of this version now.
@@ -65,7 +65,7 @@ struct State {
     waiters: BTreeMap<Ticket, Waiter>,
     rows: BTreeMap<NodeId, Row>,
     terms: Terms,
-    /// Whether a task looks after the waiting invocations.
+    /// Whether a task is managing the waiting invocations.
     has_task: bool,
     /// The time since which no sandbox can be added for the waiting invocations, because the memory
     /// of all workers is in use.
@@ -73,13 +73,13 @@ struct State {
     /// The time since which no worker is connected on which the version may run.
     unplaceable: Option<MonotonicMs>,
     served: ServiceRate,
-    /// The invocations that have just ended. They show the speed at the start of a burst.
+    /// The invocations that have just completed. They show the throughput at the start of a burst.
     ended: ServiceRate<SOON_MS>,
     /// The time since which the queue has not been empty.
     queued_at: Option<MonotonicMs>,
     /// The time of the last new lookup of the function.
     refreshed: Option<MonotonicMs>,
-    /// The number of rows made so far.
+    /// The number of rows created so far.
     streams: u64,
 }
 
@@ -88,7 +88,7 @@ struct State {
 pub(crate) enum Acquired {
     Slot(Slot),
     /// The invocation waits in the queue. `start_task` says that the caller must start the task
-    /// that looks after the queue.
+    /// that manages the queue.
     Waiting {
         ticket: Ticket,
         slot: oneshot::Receiver<Result<Slot, InvokeError>>,
@@ -98,7 +98,7 @@ pub(crate) enum Acquired {
     Refused(InvokeError),
 }
 
-/// The next steps for the task that looks after the queue.
+/// The next steps for the task that manages the queue.
 #[derive(Debug, Default)]
 pub(crate) struct Plan {
     pub(crate) starts: Vec<(Arc<Worker>, u32)>,
@@ -115,7 +115,7 @@ pub(crate) struct Need {
     /// The memory of one sandbox.
     pub(crate) memory_mib: u32,
     pub(crate) refused_by: Vec<NodeId>,
-    /// The refusing workers that do not keep up or are of no use.
+    /// The rejecting workers that are lagging or unusable.
     pub(crate) ejected: Vec<NodeId>,
     /// The workers on which a free sandbox lacks only a permit. If there is such a worker, permits
     /// are useless on the others.
@@ -126,11 +126,11 @@ pub(crate) struct Need {
 #[derive(Debug)]
 pub(crate) struct VersionQueue {
     pub(crate) key: VersionKey,
-    /// Wakes the task that looks after the queue.
+    /// Wakes the task that manages the queue.
     pub(crate) changed: Notify,
     /// Whether the leader is being asked for permits for this queue.
     pub(crate) asking: AtomicBool,
-    /// The number of the leader's answers so far.
+    /// The number of leader responses so far.
     pub(crate) answers: AtomicU32,
     state: Mutex<State>,
 }
@@ -174,8 +174,8 @@ impl VersionQueue {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns a free sandbox, or a place in the queue until `deadline`. That is the last place, or
-    /// the first one for an invocation that has waited before.
+    /// Returns a free sandbox, or a position in the queue until `deadline`. That is the back of the
+    /// queue, or the front for an invocation that has waited before.
     pub(crate) fn acquire(
         self: &Arc<Self>,
         terms: &Terms,
@@ -210,7 +210,7 @@ impl VersionQueue {
         let start_task = !std::mem::replace(&mut state.has_task, true);
         drop(state);
         if !start_task {
-            // A task that has just been started looks at the queue at once.
+            // A task that has just been started checks the queue at once.
             self.changed.notify_one();
         }
         Acquired::Waiting {
@@ -220,7 +220,7 @@ impl VersionQueue {
         }
     }
 
-    /// Returns a free sandbox on a worker that was not tried, for an invocation that was refused.
+    /// Returns a free sandbox on a worker that was not tried, for an invocation that was rejected.
     pub(crate) fn grab_other(
         self: &Arc<Self>,
         tried: &[NodeId],
@@ -238,7 +238,7 @@ impl VersionQueue {
         state.waiters.remove(&ticket);
     }
 
-    /// Takes a worker's report about this version: the numbers of free, starting and busy
+    /// Applies a worker's report about this version: the numbers of free, starting and busy
     /// sandboxes.
     pub(crate) fn on_report(
         self: &Arc<Self>,
@@ -254,8 +254,8 @@ impl VersionQueue {
         self.changed.notify_one();
     }
 
-    /// Notes that an invocation ended or was refused on the worker, and how many sandboxes are free
-    /// there now.
+    /// Records that an invocation completed or was rejected on the worker, and how many sandboxes
+    /// are free there now.
     pub(crate) fn on_ended(self: &Arc<Self>, worker: &Arc<Worker>, free: Free, now: MonotonicMs) {
         self.state().on_ended(self, worker, free, now);
     }
@@ -272,8 +272,8 @@ impl VersionQueue {
         state.on_ended(self, worker, free, now);
     }
 
-    /// Notes that the worker has no sandbox of the version any more. Invocations sent there before
-    /// are still counted.
+    /// Records that the worker has no sandbox of the version any more. Invocations sent there
+    /// before are still counted.
     pub(crate) fn on_no_sandboxes(&self, worker: &Arc<Worker>) {
         let mut state = self.state();
         let row = state.row(worker);
@@ -282,7 +282,7 @@ impl VersionQueue {
         self.changed.notify_one();
     }
 
-    /// Takes back the promise of a sandbox that was not used.
+    /// Releases the reservation of a sandbox that was not used.
     pub(crate) fn take_back(&self, stream: u64) {
         let mut state = self.state();
         if let Some(row) = state.rows.values_mut().find(|row| row.stream == stream) {
@@ -293,8 +293,8 @@ impl VersionQueue {
         self.changed.notify_one();
     }
 
-    /// Notes that the worker does not start a sandbox now. Returns whether to look the function up
-    /// again, because a newer version may serve.
+    /// Records that the worker will not start a sandbox now. Returns whether to look the function
+    /// up again, because a newer version may serve.
     pub(crate) fn on_start_refused(
         &self,
         worker: &Arc<Worker>,
@@ -323,8 +323,8 @@ impl VersionQueue {
         self.changed.notify_one();
     }
 
-    /// Gives free sandboxes to waiting invocations, ends those that have waited too long, and
-    /// returns the steps for the others. Returns `None` when no invocation waits: the task ends.
+    /// Assigns free sandboxes to waiting invocations, fails those that have waited too long, and
+    /// returns the steps for the others. Returns `None` when no invocation waits: the task exits.
     /// `workers` are all workers, and `nearby` those that are considered for a new sandbox.
     pub(crate) fn plan(
         self: &Arc<Self>,
@@ -375,7 +375,7 @@ impl VersionQueue {
         Arc::clone(&self.state().terms.pools)
     }
 
-    /// Refuses all waiting invocations.
+    /// Rejects all waiting invocations.
     pub(crate) fn refuse_all(&self, error: impl Fn() -> InvokeError) {
         self.state().refuse_all(error);
     }
@@ -392,7 +392,7 @@ impl VersionQueue {
         self.asking.load(Ordering::Acquire)
     }
 
-    /// Whether a task looks after the queue.
+    /// Whether a task is managing the queue.
     pub(crate) fn has_task(&self) -> bool {
         self.state().has_task
     }
@@ -405,7 +405,8 @@ impl VersionQueue {
 
 impl State {
     fn row(&mut self, worker: &Arc<Worker>) -> &mut Row {
-        // A new incarnation of the worker is another `Worker`, so the row of the old one is void.
+        // A new incarnation of the worker is another `Worker`, so the row of the old one is
+        // invalid.
         let streams = &mut self.streams;
         let mut make = || {
             *streams += 1;
@@ -422,7 +423,7 @@ impl State {
         }
     }
 
-    /// Removes blank rows if there are more than `most` rows. A blank row is made again when its
+    /// Removes blank rows if there are more than `most` rows. A blank row is recreated when its
     /// worker is considered.
     fn drop_blank_rows(&mut self, most: usize, now: MonotonicMs) {
         if self.rows.len() > most {
@@ -441,10 +442,10 @@ impl State {
         is_due
     }
 
-    /// Gives free sandboxes to the waiting invocations, in order.
+    /// Assigns free sandboxes to the waiting invocations, in order.
     fn serve(&mut self, queue: &Arc<VersionQueue>, now: MonotonicMs) {
-        // Without this, a worker that refused for lack of a permit would be tried again after each
-        // report until the leader has answered.
+        // Without this, a worker that rejected for lack of a permit would be tried again after each
+        // report until the leader has responded.
         let sure = queue.is_asking();
         // The random draws only keep many gateways from choosing the same fresh sandbox. Here the
         // sandbox has just become free.
@@ -458,7 +459,7 @@ impl State {
         }
     }
 
-    /// Gives the sandbox to the first invocation that still waits.
+    /// Assigns the sandbox to the first invocation that still waits.
     fn give(&mut self, mut slot: Slot, now: MonotonicMs) -> bool {
         while let Some(ticket) = self.tickets.bind(now) {
             let Some(waiter) = self.waiters.remove(&ticket) else {
@@ -470,8 +471,8 @@ impl State {
                 Err(Err(_)) => return false,
             }
         }
-        // No invocation was left. The lock is held, so the promise is taken back here and not by
-        // the drop.
+        // No invocation was left. The lock is held, so the reservation is released here and not on
+        // drop.
         slot.queue = None;
         let row = self.row(&Arc::clone(&slot.worker));
         row.sent = row.sent.saturating_sub(1);
@@ -481,12 +482,12 @@ impl State {
 
     fn refuse(&mut self, ticket: Ticket, error: InvokeError) {
         if let Some(waiter) = self.waiters.remove(&ticket) {
-            // A caller that has left needs no answer.
+            // A caller that has left needs no response.
             let _ = waiter.send(Err(error));
         }
     }
 
-    /// Refuses the last waiting invocations, so that only `kept` of them stay.
+    /// Rejects the last waiting invocations, so that only `kept` of them stay.
     fn refuse_beyond(&mut self, kept: usize, error: impl Fn() -> InvokeError) {
         while self.tickets.len() > kept
             && let Some(last) = self.tickets.drop_last()
@@ -495,9 +496,9 @@ impl State {
         }
     }
 
-    /// Removes the places of callers that left without a notice. Otherwise a queue of empty places
-    /// would never become empty, and a refusal of all waiting invocations would find none to
-    /// refuse.
+    /// Removes the entries of callers that left without notice. Otherwise a queue of abandoned
+    /// entries would never become empty, and rejecting all waiting invocations would find none to
+    /// reject.
     fn remove_closed_waiters(&mut self) {
         let tickets = &mut self.tickets;
         self.waiters.retain(|ticket, waiter| {

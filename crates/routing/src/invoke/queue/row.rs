@@ -1,5 +1,4 @@
-//! The state of one worker in a queue: the reported sandboxes, and what is on its way to the
-//! worker.
+//! The state of one worker in a queue: the reported sandboxes, and what is in flight to the worker.
 
 use std::sync::Arc;
 
@@ -31,17 +30,17 @@ pub(super) struct Row {
     /// The number of invokes on this stream that the report includes, or `None` before the first
     /// report.
     pub(super) received: Option<u64>,
-    /// The number of invokes promised or sent on this stream. Those beyond `received` will take
-    /// from `reported`.
+    /// The number of invokes reserved or sent on this stream. Those beyond `received` will be
+    /// subtracted from `reported`.
     pub(super) sent: u64,
     pub(super) starting: u32,
-    /// The number of sandboxes that are busy or have an invoke on its way to them.
+    /// The number of sandboxes that are busy or have an invoke in flight to them.
     pub(super) busy: u32,
     /// The number of all sandboxes in the last report. New ones beyond this number are requested
     /// starts.
     pub(super) shown: u32,
     pub(super) requested: Requested,
-    /// The number of this gateway's starts that the worker began or may have begun.
+    /// The number of this gateway's starts that the worker has initiated or may have initiated.
     pub(super) own_begun: u64,
     pub(super) others_begun: Others,
     pub(super) refused: Option<(StartRefusal, MonotonicMs)>,
@@ -73,8 +72,8 @@ impl Row {
         }
     }
 
-    /// Whether the row can be dropped without loss: no sandbox, nothing on its way to the worker,
-    /// and no recent refusal.
+    /// Whether the row can be dropped without loss: no sandbox, nothing in flight to the worker,
+    /// and no recent rejection.
     pub(super) fn is_blank(&self, now: MonotonicMs) -> bool {
         self.sandboxes() == 0 && self.sent <= self.received.unwrap_or(0) && self.may_start(now)
     }
@@ -91,29 +90,29 @@ impl Row {
         self.idle() + self.starting + self.busy + self.requested.starts
     }
 
-    /// Returns the number of free sandboxes to which no invocation of this gateway is on its way.
+    /// Returns the number of free sandboxes to which no invocation of this gateway is in flight.
     pub(super) fn idle(&self) -> u32 {
         let on_the_way = self.sent.saturating_sub(self.received.unwrap_or(0));
         self.reported
             .saturating_sub(u32::try_from(on_the_way).unwrap_or(u32::MAX))
     }
 
-    /// Takes a report: the numbers of free, starting and busy sandboxes.
+    /// Applies a report: the numbers of free, starting and busy sandboxes.
     pub(super) fn on_report(&mut self, free: Free, [starting, busy]: [u32; 2]) {
         let shown = free.idle.saturating_add(starting).saturating_add(busy);
         let more = shown.saturating_sub(self.shown);
         self.requested.starts = self.requested.starts.saturating_sub(more);
         self.on_free(free);
-        // The report counts sandboxes as free while invokes are still on their way to them.
+        // The report counts sandboxes as free while invokes are still in flight to them.
         let promised = self.reported.saturating_sub(self.idle());
         (self.starting, self.busy) = (starting, busy.saturating_add(promised));
         self.shown = shown;
     }
 
-    /// Takes a count, unless a newer one arrived before it.
+    /// Applies a count, unless a newer one arrived before it.
     pub(super) fn on_free(&mut self, free: Free) {
         match self.received {
-            // The counts of this queue begin with the first report of the row.
+            // The counts of this queue start with the first report of the row.
             None => self.sent = self.sent.saturating_add(free.received),
             Some(received) if free.received < received => return,
             // The worker may start its count again from a lower number. All the invokes that it
@@ -140,7 +139,7 @@ impl Row {
         }
     }
 
-    /// Gives up the requested starts that no report shows, and returns their number. If such a
+    /// Abandons the requested starts that no report shows, and returns their number. If such a
     /// start appears later, it is counted like a start of another gateway.
     pub(super) fn forget_asked(&mut self) -> u32 {
         let asked = std::mem::take(&mut self.requested.starts);
@@ -148,8 +147,8 @@ impl Row {
         asked
     }
 
-    /// Returns the room for one more sandbox. Idle sandboxes of this version are not removed for
-    /// another one of it.
+    /// Returns the capacity for one more sandbox. Idle sandboxes of this version are not evicted
+    /// for another one of it.
     pub(super) fn room(&self, memory_mib: u32) -> Room {
         let has_code = self.idle() + self.busy + self.starting > 0;
         let room = self.worker.tables.room(self.worker.id, has_code);
@@ -165,7 +164,8 @@ impl Row {
         self.worker.tables.permits_free(pools) > self.starting + self.requested.starts
     }
 
-    /// Whether the worker has no sandbox of the version, and recently said that it cannot have one.
+    /// Whether the worker has no sandbox of the version, and recently reported that it cannot have
+    /// one.
     pub(super) fn cannot_run(&self, now: MonotonicMs) -> bool {
         let is_refused = |(why, until): &(StartRefusal, MonotonicMs)| {
             matches!(why, StartRefusal::NotRunnable(_)) && now < *until

@@ -1,4 +1,4 @@
-//! A free sandbox promised to one invocation. The promise is taken back when the sandbox is not
+//! A free sandbox reserved for one invocation. The reservation is released if the sandbox is not
 //! used.
 
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use crate::rules::queue::may_run_more;
 /// improve the choice, and the queue is locked meanwhile.
 const CANDIDATES_MAX: usize = 16;
 
-/// A sandbox promised to an invocation. The drop of an unused slot takes the promise back.
+/// A sandbox reserved for an invocation. Dropping an unused slot releases the reservation.
 #[derive(Debug)]
 pub(crate) struct Slot {
     pub(crate) worker: Arc<Worker>,
@@ -30,7 +30,7 @@ impl Slot {
         self.stream
     }
 
-    /// Notes that the invocation was sent. From now on the worker's reports count it.
+    /// Records that the invocation was sent. From now on the worker's reports count it.
     pub(crate) fn used(mut self) {
         self.queue = None;
     }
@@ -61,7 +61,7 @@ impl Picked {
 }
 
 impl State {
-    /// Frees the sandbox of an invocation that has ended, and serves the waiting ones.
+    /// Frees the sandbox of an invocation that has completed, and serves the waiting ones.
     pub(super) fn on_ended(
         &mut self,
         queue: &Arc<VersionQueue>,
@@ -75,8 +75,8 @@ impl State {
         self.serve(queue, now);
     }
 
-    /// Promises the best free sandbox among the candidates. With `sure`, only a sandbox with a
-    /// permit in the tables is taken.
+    /// Reserves the best free sandbox among the candidates. With `sure`, only a sandbox with a
+    /// permit in the tables is chosen.
     pub(super) fn take(
         &mut self,
         tried: &[NodeId],
@@ -127,7 +127,7 @@ impl State {
         })
     }
 
-    /// Returns all rows. If there are many, the iteration begins at a random one.
+    /// Returns all rows. If there are many, the iteration starts at a random one.
     fn around(&self, draw: u64) -> impl Iterator<Item = &Row> {
         let first = if self.rows.len() > CANDIDATES_MAX {
             // The lower half of the draw picks among the candidates.

@@ -13,7 +13,7 @@ use super::{Need, Plan, Row, START_ASK_TTL_MS, StartRefusal, State};
 use crate::rules::placement::{Room, place, stalled};
 use crate::rules::queue::{Demand, is_served_soon, may_be_saturated};
 
-/// The time after which a version's invocations are refused if no worker of its capacity provider
+/// The time after which a version's invocations are rejected if no worker of its capacity provider
 /// is connected, in milliseconds. A worker that restarts is back by then.
 const HOMELESS_FOR_MS: u64 = 2_000;
 
@@ -37,7 +37,7 @@ impl State {
         since.is_some_and(|since| now.since(since) >= HOMELESS_FOR_MS)
     }
 
-    /// Returns the text of a worker's refusal if no worker can run the version.
+    /// Returns a worker's rejection message if no worker can run the version.
     pub(super) fn not_runnable(&self, workers: &[Arc<Worker>], now: MonotonicMs) -> Option<String> {
         let mut detail = None;
         for worker in workers {
@@ -96,7 +96,7 @@ impl State {
         Plan { starts, need }
     }
 
-    /// Returns the workers on which starts are not waited for, because their disks stall and other
+    /// Returns the workers on which starts are not awaited, because their disks stall and other
     /// workers could take the starts.
     pub(super) fn stalled(&self, now: MonotonicMs) -> Vec<NodeId> {
         let memory_mib = self.terms.memory_mib;
@@ -148,12 +148,12 @@ impl State {
             queued: u32::try_from(self.tickets.len()).unwrap_or(u32::MAX),
             starting: rows().map(starting).fold(0, u32::saturating_add),
             busy: rows().map(|row| row.busy).fold(0, u32::saturating_add),
-            // The permits of each worker are the limit, when a place is looked for.
+            // During placement, each worker's permits are the limit.
             limit: u32::MAX,
         }
     }
 
-    /// Returns the workers with a permit for one more sandbox, without those in `left_out`.
+    /// Returns the workers with a permit for one more sandbox, excluding those in `left_out`.
     fn rooms(&self, pools: &Pools, left_out: &[NodeId], now: MonotonicMs) -> Vec<Room> {
         self.rows
             .values()
@@ -164,8 +164,8 @@ impl State {
             .collect()
     }
 
-    /// Returns one of the workers with room for one more sandbox. The start is noted as requested,
-    /// also in the worker's room.
+    /// Returns one of the workers with capacity for one more sandbox. The start is recorded as
+    /// requested, and deducted from the worker's capacity.
     fn place_one(
         &mut self,
         pools: &Pools,
@@ -212,7 +212,8 @@ impl State {
             let tables = &row.worker.tables;
             row.idle() > 0 && tables.is_trusted() && !tables.is_draining()
         };
-        // As long as memory is free anywhere, the leader gives permits to workers with free memory.
+        // As long as memory is free anywhere, the leader grants permits to workers with free
+        // memory.
         let has_memory = |row: &&Row| row.room(memory_mib).free_memory_mib >= u64::from(memory_mib);
         let is_short = !reachable().any(|row| has_memory(&row));
         let mut free: Vec<&Row> = reachable()
@@ -224,10 +225,10 @@ impl State {
         if !reachable().filter(lacks).any(|row| could(&row)) {
             return None;
         }
-        // If no worker has both, a permit moves to a free sandbox, where it is used at once. Beside
-        // a starting sandbox it is used only later. No permit moves while a sandbox is busy,
-        // because the permit is needed there. Otherwise the permits of a busy function would gather
-        // on one worker, and be lost with it.
+        // If no worker has both, a permit moves to a free sandbox, where it is used at once. For a
+        // starting sandbox it is used only later. No permit moves while a sandbox is busy, because
+        // the permit is needed there. Otherwise the permits of a busy function would accumulate on
+        // one worker, and be lost with it.
         if reachable().any(|row| row.busy > 0 || (is_open(&row) && !lacks(&row))) {
             free.clear();
         }
@@ -237,8 +238,8 @@ impl State {
         let free: BTreeSet<NodeId> = free.iter().map(|row| row.worker.id).collect();
         let starts_only = |row: &Row| !free.is_empty() && !free.contains(&row.worker.id);
         // Permits are useless on a worker that does not keep up or has a stalled disk, even if the
-        // worker did not refuse. The same is true for a worker that lacks what the version needs:
-        // the leader would name it again and again.
+        // worker did not reject anything. The same is true for a worker that lacks what the version
+        // needs: the leader would pick it again and again.
         let is_unfit = |row: &Row| row.cannot_run(now) || starts_only(row);
         let ejected =
             |row: &&Row| !row.worker.tables.is_trusted() || is_stalled(row) || is_unfit(row);
@@ -263,8 +264,8 @@ impl State {
 }
 
 impl Need {
-    /// Adds all other workers on which permits are useless, because the queue has looked at some
-    /// workers only.
+    /// Adds all other workers on which permits are useless, because the queue has checked only some
+    /// workers.
     pub(crate) fn name_useless(&mut self, workers: &[Arc<Worker>], now: MonotonicMs) {
         let free = &self.free;
         let starts_only = |worker: &Worker| !free.is_empty() && !free.contains(&worker.id);

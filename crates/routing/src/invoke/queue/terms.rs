@@ -1,4 +1,4 @@
-//! The terms of a version: the catalog's data that its queue needs.
+//! The catalog data that a version's queue needs.
 
 use std::sync::Arc;
 
@@ -8,8 +8,8 @@ use hearth_core::versions::Pools;
 use super::super::quota::{PoolQuota, ScaleOut};
 use super::super::worker::Worker;
 
-/// The catalog's data about a version, as far as its queue needs them. A queue made from a load
-/// report gets them with the first invocation.
+/// The catalog data that a version's queue needs. A queue created from a load report gets it with
+/// the first invocation.
 #[derive(Clone, Debug)]
 pub(crate) struct Terms {
     /// The pools that the version's invocations draw from.
@@ -20,7 +20,7 @@ pub(crate) struct Terms {
     pub(crate) memory_mib: u32,
     /// The maximum number of sandboxes, if there is one.
     pub(crate) sandboxes_max: Option<u32>,
-    /// The rate limit of the pool, and the leader's last answer about the pool.
+    /// The rate limit of the pool, and the leader's last response about the pool.
     pub(crate) quota: Arc<PoolQuota>,
     /// The rate limit for new sandboxes.
     pub(crate) scale_out: Arc<ScaleOut>,

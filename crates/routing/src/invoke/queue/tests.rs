@@ -280,7 +280,7 @@ fn a_lost_worker_is_not_chosen() {
 }
 
 /// A report may be older than the worker's last reply. If the tables show no free permit, a free
-/// sandbox is tried once, and not again after the worker refused.
+/// sandbox is tried once, and not again after the worker rejected it.
 #[test]
 fn tables_that_lag_do_not_throttle_and_the_workers_word_does() {
     let (queue, a) = (queue(), worker(1, 1, 8_192));
@@ -304,7 +304,7 @@ fn tables_that_lag_do_not_throttle_and_the_workers_word_does() {
     assert_eq!(need.refused_by, [NodeId(1)]);
 }
 
-/// A report without the invokes on their way must not cause a second promise of a sandbox.
+/// A report that omits in-flight invokes must not cause a sandbox to be reserved twice.
 #[test]
 fn sandboxes_that_invokes_are_on_their_way_to_are_not_promised_again() {
     let (queue, a) = (queue(), worker(1, 9, 8_192));
@@ -320,7 +320,7 @@ fn sandboxes_that_invokes_are_on_their_way_to_are_not_promised_again() {
     queue.on_report(&a, free(2, 0), [0, 0], NOW);
     let mut waiting = wait(&queue);
     assert_eq!(bound(&mut waiting.1), None);
-    // The first invoke arrived and ended. The second one has not arrived yet.
+    // The first invoke arrived and completed. The second one has not arrived yet.
     queue.on_ended(&a, free(2, 1), NOW);
     assert_eq!(bound(&mut waiting.1), Some(Ok(1)));
     // This report is older than the last one, so it is ignored.
@@ -339,7 +339,7 @@ fn a_promise_that_is_not_used_is_taken_back() {
     ));
 }
 
-/// A refused invocation has waited longer than those in the queue, however many there are.
+/// A rejected invocation has waited longer than those in the queue, however many there are.
 #[test]
 fn one_that_waits_again_is_served_first() {
     let (queue, a) = (queue(), worker(1, 10, 4_096));
@@ -354,7 +354,7 @@ fn one_that_waits_again_is_served_first() {
     assert_eq!(bound(&mut waiting), Some(Ok(1)));
 }
 
-/// Idle sandboxes of other versions fill the worker. They give way, so the worker is asked.
+/// Idle sandboxes of other versions fill the worker. They can be evicted, so the worker is asked.
 #[test]
 fn a_worker_full_of_idle_sandboxes_is_asked_to_start() {
     let (queue, a) = (queue(), worker(1, 10, 0));
@@ -492,8 +492,8 @@ fn sandboxes_between_two_invocations_are_no_room_for_more_of_the_same() {
     assert_eq!(plan.starts[0].1, 1, "another version's gives way");
 }
 
-/// The task of a replaced version refuses until the queue is empty. An abandoned place kept it busy
-/// until the place's deadline, without a pause. The simulation found this.
+/// The task of a replaced version rejects invocations until the queue is empty. An abandoned entry
+/// made it spin until that entry's deadline. The simulation found this.
 #[test]
 fn a_caller_that_left_without_a_word_leaves_no_place_behind() {
     let queue = queue();

@@ -1,4 +1,4 @@
-//! The connection to a queue of RabbitMQ.
+//! The connection to a RabbitMQ queue.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -20,9 +20,10 @@ use serde_json::{Map, Value, json};
 use crate::sources::access::{AccessError, Secrets, authorities, explained};
 use crate::sources::brokers::BrokerOptions;
 
-/// The interval of heartbeats, in seconds. A broker that is silent for twice as long is lost.
+/// The interval of heartbeats, in seconds. A broker that is silent for twice as long is considered
+/// lost.
 const HEARTBEAT_S: u16 = 10;
-/// The longest time for an answer of the broker.
+/// The timeout for a broker response.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The reason why a queue cannot be read.
@@ -49,22 +50,22 @@ pub(super) struct Queue {
     channel: Channel,
     name: ShortString,
     consumer: Consumer,
-    /// The number of messages that the broker sends before they are settled, less those that stay
-    /// unsettled.
+    /// The prefetch count: how many messages the broker sends before they are settled, less those
+    /// that stay unsettled.
     pub(super) ahead: u16,
-    /// Messages that came before the last change of `ahead`.
+    /// Messages that arrived before the last change of `ahead`.
     waiting: VecDeque<Delivery>,
-    /// The connection, which ends with this value.
+    /// The connection, which is closed when this value is dropped.
     _connection: Connection,
 }
 
-/// Whether the broker may send about as many messages ahead as it should. A consumer that gets no
-/// more messages is never near.
+/// Whether the prefetch count is close enough to the wanted one. Never true for a consumer that
+/// gets no more messages.
 fn is_near(ahead: u16, wanted: u16) -> bool {
     wanted > ahead / 2 && wanted / 2 < ahead
 }
 
-/// Waits for an answer. The future is in a box, because those of the client are large.
+/// Waits for a response. The future is boxed, because the client's futures are large.
 fn timed<'a, T: 'a>(
     answer: impl Future<Output = lapin::Result<T>> + Send + 'a,
 ) -> BoxFuture<'a, Result<T, QueueError>> {
@@ -91,7 +92,7 @@ async fn consume(
 }
 
 impl Queue {
-    /// Connects to the broker and begins to receive messages.
+    /// Connects to the broker and starts receiving messages.
     pub(super) async fn open(
         rules: &RabbitRules,
         (broker, access): (&BrokerOptions, &[(String, String)]),
@@ -125,8 +126,8 @@ impl Queue {
         })
     }
 
-    /// Waits for the next message. Returns its number in this connection, too. No message is lost
-    /// if the future is dropped.
+    /// Waits for the next message. Returns its delivery tag on this connection, too. No message is
+    /// lost if the future is dropped.
     pub(super) async fn next(&mut self) -> Result<(u64, RabbitMessage), QueueError> {
         if let Some(known) = self.waiting.pop_front() {
             return Ok(message(known));
@@ -135,13 +136,13 @@ impl Queue {
         Ok(message(next?))
     }
 
-    /// Changes the number of messages that the broker sends ahead, if the change is large. Messages
-    /// from before the last change must have been received.
+    /// Changes the prefetch count, if the change is large. Messages from before the last change
+    /// must have been received.
     pub(super) async fn set_ahead(&mut self, ahead: u16) -> Result<(), QueueError> {
         if is_near(self.ahead, ahead) || !self.waiting.is_empty() {
             return Ok(());
         }
-        // The number of a consumer never changes.
+        // A consumer's prefetch count cannot be changed.
         let cancelling = self
             .channel
             .basic_cancel(self.consumer.tag(), BasicCancelOptions::default());
@@ -154,14 +155,14 @@ impl Queue {
         Ok(())
     }
 
-    /// Takes messages off the queue.
+    /// Acknowledges messages, removing them from the queue.
     pub(super) async fn acknowledge(&self, numbers: &[u64]) -> Result<(), QueueError> {
         let options = BasicAckOptions::default();
         let all = numbers.iter().map(|n| self.channel.basic_ack(*n, options));
         timed(try_join_all(all)).await.map(drop)
     }
 
-    /// Sends messages back to the queue.
+    /// Requeues messages.
     pub(super) async fn give_back(&self, numbers: &[u64]) -> Result<(), QueueError> {
         let options = BasicNackOptions {
             multiple: false,
@@ -212,7 +213,7 @@ fn table(table: &FieldTable) -> Value {
         .collect()
 }
 
-/// Returns the value of a header as the events of AWS have it.
+/// Returns the value of a header as it appears in AWS's events.
 fn value(value: &AMQPValue) -> Value {
     match value {
         AMQPValue::Boolean(value) => (*value).into(),

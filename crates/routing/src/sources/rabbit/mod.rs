@@ -1,13 +1,13 @@
-//! The reader of a queue of RabbitMQ, a broker of Amazon MQ, for one mapping.
+//! The reader of a RabbitMQ queue (an Amazon MQ broker) for one mapping.
 //!
 //! ```text
 //! connect -> receive and filter (a full batch, or the window is over) -> run
-//!     -> take the messages off the queue, or send them back after a pause
+//!     -> acknowledge the messages, or requeue them after a pause
 //! ```
 //!
 //! Batches run one after the other: "For RabbitMQ, the number of concurrent execution environments
-//! is limited to 1 per Amazon MQ event source mapping". If the connection ends, the broker has all
-//! messages that were not taken off the queue, and sends them again.
+//! is limited to 1 per Amazon MQ event source mapping". If the connection closes, the broker
+//! retains all unacknowledged messages and redelivers them.
 
 mod connection;
 
@@ -59,7 +59,7 @@ pub(super) struct Reader {
 /// Messages that the function gets together.
 #[derive(Debug, Default)]
 struct Batch {
-    /// The numbers of the messages in the connection.
+    /// The messages' delivery tags on the connection.
     numbers: Vec<u64>,
     records: Vec<String>,
     /// The size of the records.
@@ -79,8 +79,8 @@ struct Incoming<'a> {
 }
 
 impl Incoming<'_> {
-    /// Waits for the next message that passes the filters. Others are taken off the queue. Returns
-    /// `None` after a message that is too large for an event.
+    /// Waits for the next message that passes the filters. Others are removed from the queue.
+    /// Returns `None` after a message that is too large for an event.
     async fn receive(&mut self) -> Result<Option<(u64, String)>, QueueError> {
         let rules = &self.reader.rules;
         loop {
@@ -109,7 +109,7 @@ impl Incoming<'_> {
     /// large.
     async fn batch(&mut self, size: usize) -> Result<Batch, QueueError> {
         let wait = Duration::from_millis(self.reader.rules.wait_ms);
-        // No more messages come before these are settled.
+        // No more messages arrive before these are settled.
         let size = size.min(usize::from(self.queue.ahead).max(1));
         let mut window: Option<Pin<Box<Sleep>>> = None;
         let mut batch = Batch::default();
@@ -136,7 +136,7 @@ impl Incoming<'_> {
         Ok(batch)
     }
 
-    /// Lets the broker send as many messages ahead as the size of the last ones allows.
+    /// Sets the prefetch count as high as the size of recent messages allows.
     async fn adapt(&mut self) -> Result<(), QueueError> {
         match std::mem::take(&mut self.largest) {
             0 => Ok(()),
@@ -175,7 +175,7 @@ impl Reader {
         }
     }
 
-    /// Reads the queue until `stop`, and until the batch that runs by then has ended.
+    /// Reads the queue until `stop`, and until the batch running at that point has finished.
     pub(super) async fn run(self, readers: Arc<Count>, stop: CancellationToken) {
         let Some(_only) = stop.run_until_cancelled(readers.add_below(1)).await else {
             return;
@@ -272,7 +272,7 @@ impl Reader {
         }
     }
 
-    /// Waits until the receiver can take events.
+    /// Waits until the receiver can accept events.
     async fn invocable(&self) -> Found {
         loop {
             match self.receiver.find(&self.events).await {
@@ -282,7 +282,7 @@ impl Reader {
         }
     }
 
-    /// Runs the function with a batch until it takes the batch. Returns whether it succeeded, or
+    /// Runs the function with a batch until it accepts the batch. Returns whether it succeeded, or
     /// `None` after `stop`.
     async fn invoke(&self, batch: &Batch, stop: &CancellationToken) -> Option<bool> {
         let event = Bytes::from(self.rules.event(&batch.records));
@@ -308,8 +308,8 @@ impl Reader {
     }
 }
 
-/// Whether the receiver has processed a batch. A pipe names the events that must come again.
-/// Functions cannot do that with messages of brokers.
+/// Whether the receiver has processed a batch. A pipe names the events that must be redelivered.
+/// Functions cannot do that with broker messages.
 fn is_done(found: &Found, answer: &[u8]) -> bool {
     match found {
         Found::Function(_) => true,

@@ -12,11 +12,11 @@ use super::server::ReadError;
 use super::{PAUSE_MAX, PAUSE_MIN, Stream};
 use crate::sources::memory::Room;
 
-/// The text for the log when a position is too old.
+/// The log message when a position is too old.
 const NO_POSITION: &str =
     "a stream no longer has the record that was read last, so its oldest records are next";
 
-/// The place in a shard up to which records were read.
+/// The read cursor in a shard.
 #[derive(Debug)]
 pub(super) struct Feed {
     stream: Arc<Stream>,
@@ -48,7 +48,7 @@ impl Feed {
         is_idle: &Arc<AtomicBool>,
         position: Position,
     ) -> Self {
-        // Clusters of Apache Kafka always wait, however soon they answer.
+        // Apache Kafka clusters always long-poll, however quickly they respond.
         let wait = stream
             .topic
             .as_ref()
@@ -112,7 +112,7 @@ impl Feed {
     }
 
     /// Returns the next records, and whether they are the last ones of the shard. After an error
-    /// the next call begins with a new iterator.
+    /// the next call starts with a new iterator.
     async fn read(&mut self, role: &str) -> Result<(Vec<Record>, bool), ReadError> {
         let (stream, shard) = (Arc::clone(&self.stream), Arc::clone(&self.shard));
         let place = (&*shard, role);

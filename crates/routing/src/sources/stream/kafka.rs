@@ -27,13 +27,13 @@ use tokio::sync::Mutex;
 use crate::sources::access::{AccessError, Secrets, authorities, explained};
 use crate::sources::brokers::BrokerOptions;
 
-/// The longest time for an answer.
+/// The response timeout.
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// The time for which the client itself tries again. The caller tries again after that.
+/// How long the client retries by itself. After that the caller retries.
 const RETRY: Duration = Duration::from_secs(3);
-/// The most bytes of one answer. A larger record comes alone.
+/// The maximum bytes per fetch. A larger record is returned alone.
 const FETCH_BYTES: i32 = 4 << 20;
-/// The largest answer. Kafka's own limit for a record is 1 MB unless the operator changed it.
+/// The response size limit. Kafka's own limit for a record is 1 MB unless the operator changed it.
 const ANSWER_MAX_BYTES: usize = 64 << 20;
 /// The settings of connections that name secrets.
 const LOGINS: [&str; 5] = [
@@ -79,7 +79,7 @@ impl TopicError {
         )
     }
 
-    /// Whether the connection works all the same.
+    /// Whether the connection still works despite the error.
     fn is_answer(&self) -> bool {
         matches!(self, Self::Client(error) if matches!(**error, ClientError::ServerError { .. }))
     }
@@ -102,7 +102,7 @@ pub(super) struct Topic {
     partitions: Mutex<BTreeMap<String, Arc<PartitionClient>>>,
 }
 
-/// Waits for an answer. The future is in a box, because those of the client are large.
+/// Waits for a response. The future is boxed, because the client's futures are large.
 fn timed<'a, T: 'a>(
     answer: impl Future<Output = Result<T, ClientError>> + Send + 'a,
 ) -> BoxFuture<'a, Result<T, TopicError>> {
@@ -152,7 +152,7 @@ impl Topic {
             Position::After(last) => last.parse::<i64>().unwrap_or(-1) + 1,
             Position::Oldest => self.find(secrets, shard, OffsetAt::Earliest).await?,
             Position::Since(at) => {
-                // A record that comes between the two answers is behind this offset.
+                // A record that arrives between the two responses comes after this offset.
                 let end = self.find(secrets, shard, OffsetAt::Latest).await?;
                 let at = OffsetAt::Timestamp(time(*at));
                 match self.find(secrets, shard, at).await? {
@@ -200,8 +200,8 @@ impl Topic {
         let mut next: i64 = offset.parse().unwrap_or_default();
         let (mut page, end) = self.fetch(secrets, shard, next).await?;
         // The end of a transaction has an offset too, but the client returns no record for it. The
-        // records of an open transaction come later, and no offset of theirs may be left out. So
-        // the end of the readable records must be known before the fetch that finds none.
+        // records of an open transaction come later, and no offset of theirs may be skipped. So the
+        // end of the readable records must be known before the fetch that finds none.
         if page.is_empty() && end > next {
             let readable = self.find(secrets, shard, OffsetAt::Latest).await?;
             if readable > next {
@@ -225,8 +225,8 @@ impl Topic {
         Ok((records, Some(next.to_string())))
     }
 
-    /// Writes documents about failures to another topic of the cluster. One that the topic refuses
-    /// does not stop the others.
+    /// Writes failure documents to another topic of the cluster. One that the topic rejects does
+    /// not stop the others.
     pub(super) async fn write(
         &self,
         secrets: Secrets<'_>,
@@ -255,7 +255,7 @@ impl Topic {
         result
     }
 
-    /// Forgets the connection after an error of it.
+    /// Drops the connection after a connection error.
     async fn checked<T>(&self, result: Result<T, TopicError>) -> Result<T, TopicError> {
         if result.as_ref().is_err_and(|error| !error.is_answer()) {
             *self.client.lock().await = None;
@@ -353,7 +353,7 @@ fn number(shard: &str) -> i32 {
 
 /// The certificates for a connection, in PEM.
 struct Certificates {
-    /// Those of the authorities that certify the servers. `None`: the system's.
+    /// The CA certificates for the servers. `None`: the system's.
     roots: Option<String>,
     /// The client's own certificates, and their key.
     own: Option<(String, String)>,

@@ -4,7 +4,7 @@
 //! - `shard`: the reader of one shard, which drives `hearth_core::mapping::stream::Lanes`;
 //! - `feed`: the records of a shard;
 //! - `server`: the servers of streams, and `kafka` the connection to a topic;
-//! - `work`: runs of the function, and the destination of failures.
+//! - `work`: runs of the function, and the on-failure destination.
 
 mod feed;
 mod kafka;
@@ -37,7 +37,7 @@ use super::positions::{Known, Positions};
 use super::receiver::Receiver;
 use crate::events::Events;
 
-/// The interval between two lists of the shards, besides that after the end of a shard.
+/// The interval between shard listings. Shards are also listed when one ends.
 const LIST_EVERY: Duration = Duration::from_secs(20);
 /// The same while no shard is read: a stream gets its first shard soon.
 const LIST_SOON: Duration = Duration::from_secs(1);
@@ -109,7 +109,7 @@ impl Stream {
     }
 
     /// Reads the shards until `stop`, and until the batches received by then have run. Records keep
-    /// their order, so an earlier reader of the mapping ends first.
+    /// their order, so an earlier reader of the mapping must finish first.
     pub(super) async fn run(self, readers: Arc<Count>, stop: CancellationToken) {
         let Some(_only) = stop.run_until_cancelled(readers.add_below(1)).await else {
             return;
@@ -157,7 +157,7 @@ impl Stream {
         info!(stream = stream.arn, %function, node, "this gateway no longer reads a stream");
     }
 
-    /// Begins to read the shards that are next. `was_shown` says that the mapping shows why they
+    /// Starts reading the shards that are next. `was_shown` says that the mapping shows why they
     /// could not be listed before.
     async fn begin(
         self: &Arc<Self>,
@@ -221,7 +221,7 @@ impl Stream {
             return Ok((None, progress));
         }
         let stored = self.positions().store(shard, None, Some(&progress)).await?;
-        // After a conflict the reader ends soon, because another gateway reads the shard.
+        // After a conflict the reader exits soon, because another gateway reads the shard.
         Ok((stored.ok(), progress))
     }
 
@@ -246,7 +246,7 @@ struct Readers {
 }
 
 impl Readers {
-    /// Notes the end of a reader. Returns whether the shard has ended.
+    /// Records that a reader exited. Returns whether the shard has ended.
     fn end(&mut self, ended: Option<(String, Ended)>) -> bool {
         let Some((shard, ended)) = ended else {
             // A reader that panicked has no name. The next reader of the mapping reads its shard.

@@ -25,12 +25,12 @@ impl ReadError {
         }
     }
 
-    /// Whether the shard does not exist any more. A topic that was deleted may come again.
+    /// Whether the shard does not exist any more. A topic that was deleted may be recreated.
     pub(super) fn names_no_resource(&self) -> bool {
         matches!(self, Self::Service(error) if error.names_no_resource())
     }
 
-    /// Whether a topic has no record at an offset. Services refuse such a position earlier.
+    /// Whether a topic has no record at an offset. Services reject such a position earlier.
     pub(super) fn names_no_offset(&self) -> bool {
         matches!(self, Self::Topic(error) if error.names_no_position())
     }
@@ -70,7 +70,7 @@ impl Stream {
         Ok(services.shard_iterator(&reader, origin, position).await?)
     }
 
-    /// Returns the next records of a shard, and the iterator behind them.
+    /// Returns the next records of a shard, and the next iterator.
     pub(super) async fn records(
         &self,
         (shard, role): (&str, &str),
@@ -88,7 +88,7 @@ impl Stream {
     }
 
     /// Returns the position in a shard that was never read. Senders set the times of a topic's
-    /// records, so the first record since a time may be another one later. Its offset is used.
+    /// records, so the first record since a time may change later. Its offset is used.
     pub(super) async fn first(&self, shard: &str, role: &str) -> Result<Position, ReadError> {
         let first = Position::first(&self.mapping);
         let (Some(topic), Position::Since(_)) = (&self.topic, &first) else {

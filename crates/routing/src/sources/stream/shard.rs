@@ -1,4 +1,5 @@
-//! The reader of one shard. `hearth_core::mapping::stream::Lanes` decides, and this loop does.
+//! The reader of one shard. `hearth_core::mapping::stream::Lanes` makes the decisions, and this
+//! loop executes them.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -18,13 +19,13 @@ use super::Stream;
 use super::feed::{Feed, Page};
 use crate::sources::memory::Room;
 
-/// The shortest interval between two writes of a position, milliseconds. So many records may run
-/// again if this gateway dies.
+/// The shortest interval between two writes of a position, milliseconds. The records of this
+/// interval may run again if this gateway dies.
 const STORE_EVERY_MS: u64 = 1_000;
-/// The longest wait of the loop. It bounds the work of one that waits for nothing.
+/// The longest wait of the loop. It bounds the work of a loop that has nothing to wait for.
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
-/// The end of a reader.
+/// Why a reader exited.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Ended {
     /// All records of the shard are processed.
@@ -110,7 +111,7 @@ impl ShardReader {
                 () = tokio::time::sleep(wait) => {}
             }
         }
-        // The one that runs first, and then the last one.
+        // First the write in progress, then the final one.
         for _ in 0..2 {
             self.store(0);
             if self.storing.is_some() {
@@ -128,7 +129,7 @@ impl ShardReader {
         (self.shard.to_string(), ended)
     }
 
-    /// Begins the batches that are due, and the next read.
+    /// Starts the batches that are due, and the next read.
     fn begin(&mut self) {
         while let Some(job) = self.lanes.next(self.stream.now()) {
             let work = Arc::clone(&self.stream).work(Arc::clone(&self.shard), job);
@@ -156,7 +157,7 @@ impl ShardReader {
             self.lanes.end();
         }
         self.feed = Some(feed);
-        // The room of the records before is given back, because the new one has them too.
+        // The previous reservation is released, because the new one covers those records too.
         self.room = Some(room);
         self.fit();
     }
@@ -168,7 +169,7 @@ impl ShardReader {
         }
     }
 
-    /// Begins to store the position if it has moved, and if the last time was `every_ms` ago.
+    /// Starts storing the position if it has moved, and if the last time was `every_ms` ago.
     fn store(&mut self, every_ms: u64) {
         let progress = self.lanes.progress();
         let waited_ms = self.stream.events.functions.now().since(self.stored_at);

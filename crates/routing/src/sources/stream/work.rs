@@ -1,5 +1,5 @@
-//! The work on a batch of records: a run of the function, or a document for the destination of
-//! failures.
+//! The work on a batch of records: a run of the function, or a document for the on-failure
+//! destination.
 
 use std::sync::Arc;
 
@@ -17,7 +17,7 @@ use super::server::ReadError;
 use crate::sources::receiver::{Found, Sent};
 
 impl Stream {
-    /// Does the task of a batch.
+    /// Executes a batch's job.
     pub(super) async fn work(self: Arc<Self>, shard: Arc<str>, mut job: Job) -> (Job, Verdict) {
         let Ok(found) = self.receiver.find(&self.events).await else {
             return (job, Verdict::Refused);
@@ -75,7 +75,7 @@ impl Stream {
         }
     }
 
-    /// Notifies the destination of records that are given up. "If Lambda can't send a record to a
+    /// Notifies the destination of records that are discarded. "If Lambda can't send a record to a
     /// destination", the records are lost all the same.
     async fn give_up(&self, shard: &str, job: &Job, condition: Condition, found: &Found) {
         let (stream, function) = (&self.arn, &self.receiver.key.function);
@@ -112,7 +112,7 @@ impl Stream {
             topic: self.topic.as_ref().map(|topic| &topic.rules),
         };
         // "Each message contains both metadata about the failure and the actual record content." A
-        // topic takes small messages only, so each record has its own.
+        // topic accepts small messages only, so each record has its own.
         if let (Some(topic), Some(name)) = (&self.topic, arn.strip_prefix("kafka://")) {
             let documents = job.batch.singles().map(|one| {
                 let event = topic.rules.event(shard, &one);

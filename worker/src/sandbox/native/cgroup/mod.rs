@@ -2,11 +2,11 @@
 //!
 //! Each sandbox has one group below `hearth/<worker id>` of each hierarchy. A group is used once,
 //! so its counters are those of one sandbox. A host has the limits in version 1 or in version 2,
-//! and the trait hides which. The freezer is that of version 2 on both.
+//! and the trait hides the difference. The freezer is that of version 2 on both.
 //!
 //! Processes are never moved from outside through `cgroup.procs`, because that waits for an RCU
 //! grace period (7.6 ms measured). Init joins version 1 by itself through inherited `tasks` files,
-//! and starts its life in the group of version 2.
+//! and is created in the group of version 2.
 
 use std::fmt::Debug;
 use std::fs;
@@ -46,9 +46,9 @@ pub struct Entrance {
     pub directory: Option<OwnedFd>,
 }
 
-/// The place of a worker's groups.
+/// The location of a worker's cgroups.
 pub trait Hierarchy: Debug + Send + Sync {
-    /// Makes an empty group.
+    /// Creates an empty group.
     ///
     /// # Errors
     /// The kernel's error.
@@ -72,14 +72,14 @@ pub trait Group: Debug + Send + Sync {
     /// # Errors
     /// The kernel's error.
     fn set_limits(&self, limits: Limits) -> io::Result<()>;
-    /// Sets the CPU share of the init phase alone. Use it for a group that has the right limits
+    /// Sets only the CPU share of the init phase. Use it for a group that has the correct limits
     /// already.
     ///
     /// # Errors
     /// The kernel's error.
     fn set_init_share(&self) -> io::Result<()>;
-    /// Changes the limits from `before` to `limits`. Limits that are right already are not written
-    /// again, because a request waits.
+    /// Changes the limits from `before` to `limits`. Limits that are already correct are not
+    /// written again, because a request waits.
     ///
     /// # Errors
     /// The kernel's error.
@@ -90,8 +90,8 @@ pub trait Group: Debug + Send + Sync {
             self.set_limits(limits)
         }
     }
-    /// Sets the smallest CPU share that exists, until the share of the init phase is set. This is
-    /// for work that no request waits for yet.
+    /// Sets the smallest CPU share possible, until the share of the init phase is set. This is for
+    /// work that no request waits for yet.
     ///
     /// # Errors
     /// The kernel's error.
@@ -123,7 +123,7 @@ pub trait Group: Debug + Send + Sync {
     /// Returns the same time as
     /// [`SandboxControl::starved_us`](crate::sandbox::driver::SandboxControl::starved_us).
     fn starved_us(&self) -> i64;
-    /// Returns the highest memory use in bytes, without the file cache. Once the limit was reached,
+    /// Returns the peak memory use in bytes, without the file cache. Once the limit was reached,
     /// the value includes the file cache.
     fn memory_peak_bytes(&self) -> Option<u64>;
     /// Freezes or thaws the group.
@@ -138,7 +138,7 @@ pub trait Group: Debug + Send + Sync {
     fn remove(&self) -> io::Result<()>;
 }
 
-/// Finds and prepares the worker's place in the hierarchies of this host.
+/// Finds and prepares the worker's directories in the hierarchies of this host.
 ///
 /// # Errors
 /// A line for the operator that names the missing feature.
@@ -208,8 +208,8 @@ fn read_field(path: &Path, key: &str) -> Option<u64> {
         .find_map(|line| line.strip_prefix(key)?.trim().parse().ok())
 }
 
-/// The number of names below the root of a hierarchy: `hearth`, the worker's name and the group's
-/// name.
+/// The number of path components below the root of a hierarchy: `hearth`, the worker's name and the
+/// group's name.
 const DEPTH: usize = 3;
 
 /// Returns `/hearth/<worker id>/<group>` for a group's directory.
@@ -251,7 +251,7 @@ struct StatNames {
     anonymous: &'static str,
 }
 
-/// Returns the most memory that a sandbox used for itself.
+/// Returns the peak memory that a sandbox used for itself.
 ///
 /// The kernel's peak also counts the cache of files that were read and written. The kernel would
 /// drop this cache on demand, and AWS does not report it. Cache that was dropped before this call
@@ -281,13 +281,13 @@ fn groups_in(base: &Path) -> io::Result<Vec<PathBuf>> {
     Ok(found)
 }
 
-/// Makes a group directory that the function can read, independent of the umask.
+/// Creates a group directory that the function can read, independent of the umask.
 fn make_directory(path: &Path) -> io::Result<()> {
     fs::create_dir(path)?;
     fs::set_permissions(path, fs::Permissions::from_mode(0o755))
 }
 
-/// Removes a group directory. A directory that does not exist is no error.
+/// Removes a group directory. A directory that does not exist is not an error.
 fn remove_directory(path: &Path) -> io::Result<()> {
     match fs::remove_dir(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
@@ -326,8 +326,8 @@ pub(in crate::sandbox) fn clear(group: &dyn Group) -> bool {
     false
 }
 
-/// Kills the processes that an earlier incarnation left in a group. Removes the group if they end
-/// at once.
+/// Kills the processes that an earlier incarnation left in a group. Removes the group if they exit
+/// immediately.
 fn sweep_group(path: &Path, processes: &str) {
     kill_listed(&path.join(processes));
     let mut attempt = 0;
@@ -391,7 +391,7 @@ mod tests {
         // Of the 500 bytes of cache, 30 are shared memory and 20 are mapped. The kernel could drop
         // the other 450.
         assert_eq!(peak_without_cache(600, stat, names), 150);
-        // The peak was before the cache grew, so the result is at least the present use.
+        // The peak was before the cache grew, so the result is at least the current use.
         assert_eq!(peak_without_cache(500, stat, names), 70);
         assert_eq!(peak_without_cache(50, stat, names), 50);
         assert_eq!(peak_without_cache(50, "", names), 50);

@@ -41,7 +41,7 @@ impl CgroupMounts {
 
     /// Returns the other hierarchies that a JVM expects to see, by controller. This concerns hosts
     /// with the memory limit in version 1. Hierarchies that are mounted together with the CPU
-    /// limits are left out.
+    /// limits are omitted.
     pub(super) fn beside_limits(&self) -> Vec<(&'static str, PathBuf)> {
         if !self.v1.contains_key("memory") {
             return Vec::new();

@@ -61,7 +61,7 @@ impl Hierarchy1 {
         limits.into_iter().chain(&self.old_freezer).collect()
     }
 
-    /// Thaws the processes that an earlier release froze. They cannot be killed before.
+    /// Thaws the processes that an earlier release froze. They cannot be killed until then.
     fn thaw_old(&self) -> io::Result<()> {
         let Some(base) = &self.old_freezer else {
             return Ok(());
@@ -146,7 +146,7 @@ impl Group for Group1 {
     fn set_limits(&self, limits: Limits) -> io::Result<()> {
         let bytes = (u64::from(limits.memory_mib) << 20).to_string();
         // This limit is for memory and swap together, and is never below the limit of memory alone.
-        // The file is absent when the kernel counts no swap.
+        // The file is absent when the kernel does not account for swap.
         let has_swap = self.memory.join("memory.memsw.limit_in_bytes").exists();
         let swap = || write(&self.memory, "memory.memsw.limit_in_bytes", &bytes);
         let raised = write(&self.memory, "memory.limit_in_bytes", &bytes);

@@ -21,7 +21,8 @@ use crate::sandbox::sys::mount::{ATTR_NODEV, ATTR_NOEXEC, ATTR_NOSUID, new_file_
 #[derive(Debug)]
 pub(super) struct Hierarchy2 {
     base: PathBuf,
-    /// The worker's own mount of the hierarchy, if there is no other. It ends with this process.
+    /// The worker's own mount of the hierarchy, if there is no other. It is released when this
+    /// process exits.
     _mount: Option<OwnedFd>,
 }
 
@@ -73,8 +74,8 @@ impl Hierarchy2 {
 /// Returns a detached mount of the hierarchy.
 ///
 /// A mount from the host's cgroup namespace would reset the options of the hierarchy, such as
-/// `nsdelegate`, for the whole host. So a thread makes the mount in another cgroup namespace. The
-/// namespace ends with the thread.
+/// `nsdelegate`, for the whole host. So a thread creates the mount in another cgroup namespace. The
+/// namespace is destroyed with the thread.
 fn mount_apart() -> io::Result<OwnedFd> {
     let mount = || {
         unshare(CloneFlags::CLONE_NEWCGROUP)?;
@@ -91,8 +92,8 @@ const CONTROLLERS: &str = "+memory +pids +cpu";
 /// The group for the processes of a container that has its own cgroup namespace.
 const OWN_PROCESSES: &str = "hearth.own";
 
-/// The most rounds of moving processes. Processes that start during a round make another one
-/// necessary.
+/// The maximum number of rounds of moving processes. Processes that start during a round make
+/// another one necessary.
 const MOVE_ROUNDS: usize = 16;
 
 /// Enables the controllers in the root group.
@@ -113,7 +114,7 @@ fn hand_down_from_root(root: &Path) -> io::Result<()> {
             _ => {}
         }
         for pid in read_words(&root.join("cgroup.procs")) {
-            // The next attempt finds processes that have ended or are of another pid namespace.
+            // The next attempt finds processes that have exited or belong to another pid namespace.
             let _ = write(&own, "cgroup.procs", &pid);
         }
         handed = hand_down();
@@ -177,7 +178,7 @@ impl Group for Group2 {
             "memory.max",
             &(u64::from(limits.memory_mib) << 20).to_string(),
         )?;
-        // The file is absent when the kernel counts no swap.
+        // The file is absent when the kernel does not account for swap.
         if self.path.join("memory.swap.max").exists() {
             write(&self.path, "memory.swap.max", "0")?;
         }
@@ -241,13 +242,13 @@ impl Group for Group2 {
         let full = text.lines().find(|line| line.starts_with("full "));
         let total = full.and_then(|line| line.rsplit_once("total="));
         let waited_us: i64 = total.map_or(0, |(_, total)| total.parse().unwrap_or(0));
-        // The pressure includes the time in which the group's own quota stopped it.
+        // The pressure includes the time in which the group's own quota throttled it.
         let throttled_us = read_field(&self.path.join("cpu.stat"), "throttled_usec ");
         waited_us.saturating_sub_unsigned(throttled_us.unwrap_or(0))
     }
 
     fn memory_peak_bytes(&self) -> Option<u64> {
-        // Before Linux 5.19 only the present use is available.
+        // Before Linux 5.19 only the current use is available.
         let peak = read_number(&self.path.join("memory.peak"))
             .or_else(|| read_number(&self.path.join("memory.current")))?;
         if self.was_out_of_memory() {
@@ -319,7 +320,7 @@ mod tests {
             ["1854930944", "0", "9", "20", "100000 100000", "1"]
         );
 
-        // Limits that are right stay as they are.
+        // Limits that are already correct stay as they are.
         fs::write(path.join("memory.max"), "untouched").unwrap();
         group.set_background().unwrap();
         group.change_limits(limits, limits).unwrap();

@@ -1,4 +1,4 @@
-//! The connection of one sandbox to the router: a pair of interfaces, an address and a route.
+//! Attaches one sandbox to the router: a veth pair, an address and a route.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr};
@@ -39,7 +39,7 @@ pub(super) struct Ends {
 
 impl Ends {
     /// Returns the index of the router's interface. The kernel accepts numbers that the caller
-    /// chooses, so no look-up is needed.
+    /// chooses, so no lookup is needed.
     fn outside(&self) -> u32 {
         1_000 + self.serial
     }
@@ -71,7 +71,7 @@ pub(super) fn attach(router: &Router, serial: &mut u32) -> io::Result<()> {
     })
 }
 
-/// Makes the link, with the router's address.
+/// Creates the link, with the router's address.
 pub(super) async fn pair(router: &Router, inside: &Handle, ends: &Ends) -> io::Result<()> {
     let ((name, index), serial, outside) = (ends.inside, ends.serial, ends.outside());
     let peer = LinkUnspec::new_with_name(&format!("s{serial}"))
@@ -90,8 +90,8 @@ pub(super) async fn pair(router: &Router, inside: &Handle, ends: &Ends) -> io::R
     gateway.execute().await.map_err(io_error)
 }
 
-/// Gives the sandbox its address, and makes the routes both ways. The route to an ended sandbox
-/// with the same address is replaced.
+/// Gives the sandbox its address, and adds routes in both directions. The route to an exited
+/// sandbox with the same address is replaced.
 pub(super) async fn assign(
     router: &Router,
     inside: &Handle,

@@ -1,7 +1,7 @@
 //! The nftables rules of a router in a private network, as text.
 //!
-//! A new connection from a sandbox passes the chain `outbound`, and one to a sandbox the chain
-//! `inbound`. A connection between two sandboxes passes both. These chains have the rules of the
+//! A new connection from a sandbox traverses the chain `outbound`, and one to a sandbox the chain
+//! `inbound`. A connection between two sandboxes traverses both. These chains have the rules of the
 //! security groups. A rule that allows a packet returns it to the next check.
 
 use std::fmt::Write as _;
@@ -13,15 +13,15 @@ use super::rules::{DENIED, Policy};
 /// The name of the uplink in the router.
 pub(super) const UPLINK: &str = "eth0";
 
-/// A function learns at once that its connection is forbidden.
+/// Rejects explicitly, so that a function learns immediately that its connection is forbidden.
 const REFUSE: &str = "reject with icmp admin-prohibited";
 
-/// Returns the router's table. It allows lookups of names and nothing else. A prepared sandbox still
-/// has its earlier address, so the table checks the source.
+/// Returns the router's table. It allows DNS lookups and nothing else. A prepared sandbox still has
+/// its earlier address, so the table checks the source.
 pub(super) fn table(policy: &Policy, subnet: &Subnet) -> String {
     let (declarations, rates) = (policy.declarations(), policy.rates(UPLINK));
     let (counted, range, denied) = (policy.counted(), subnet.range, DENIED.join(", "));
-    // The addresses of the default VPC exist on this worker alone.
+    // The addresses of the default VPC exist only on this worker.
     let (unreachable, translate) = match subnet.link {
         Some(_) => (String::new(), String::new()),
         None => (
@@ -29,7 +29,7 @@ pub(super) fn table(policy: &Policy, subnet: &Subnet) -> String {
             "chain postrouting { type nat hook postrouting priority 100; masquerade; }".to_owned(),
         ),
     };
-    // The worker's router refuses these addresses for the default VPC, unless they are allowed.
+    // The worker's router rejects these addresses for the default VPC, unless they are allowed.
     let denied = match subnet.link {
         Some(_) => format!("ip daddr != {range} ip daddr {{ {denied} }} {REFUSE}"),
         None => String::new(),
@@ -103,7 +103,7 @@ mod tests {
     use super::super::router::run_nft;
     use super::*;
 
-    /// Loads the rules into a namespace of the test. Only root can make one.
+    /// Loads the rules into a test namespace. Only root can create one.
     #[test]
     fn the_kernel_takes_every_kind_of_rule() {
         if !nix::unistd::geteuid().is_root() {

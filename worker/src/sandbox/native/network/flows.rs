@@ -1,5 +1,5 @@
-//! The size of the host's table of connections, for the flows of all functions together. The limits
-//! for one sandbox are in [`super::rules`].
+//! The size of the host's connection tracking table, for the flows of all functions together. The
+//! limits for one sandbox are in [`super::rules`].
 
 use std::fs;
 use std::io;
@@ -8,15 +8,15 @@ use hearth_core::limits::MEMORY_MIN_MIB;
 
 use super::rules::{OTHER_FLOWS_MAX, TCP_FLOWS_MAX};
 
-/// The file with the most entries of the table. 0 means no limit.
+/// The file with the table's maximum number of entries. 0 means no limit.
 const TABLE_MAX: &str = "/proc/sys/net/netfilter/nf_conntrack_max";
 
-/// The most entries to which a table is enlarged. An entry takes some 320 bytes, and the router's
-/// table has another entry for the same flow. That is 1.3 GB if all are used.
+/// The maximum number of entries to which a table is enlarged. An entry takes about 320 bytes, and
+/// the router's table has another entry for the same flow. That is 1.3 GB if all are used.
 const RAISED_MAX: u64 = 2_000_000;
 
-/// Returns the entries for all flows of as many sandboxes as the host has memory for, whichever
-/// worker they belong to.
+/// Returns the number of entries needed for all flows of as many sandboxes as the host has memory
+/// for, whichever worker they belong to.
 fn needed(memory_mib: u64) -> u64 {
     memory_mib / u64::from(MEMORY_MIN_MIB) * (TCP_FLOWS_MAX + OTHER_FLOWS_MAX)
 }
@@ -45,7 +45,7 @@ pub(super) fn make_room(memory_mib: u64) {
     }
 }
 
-/// Enlarges the table if necessary. Returns its present number of entries.
+/// Enlarges the table if necessary. Returns its current number of entries.
 fn enlarge(needed: u64) -> io::Result<u64> {
     let text = fs::read_to_string(TABLE_MAX)?;
     let before = match text.trim().parse::<u64>().map_err(io::Error::other)? {

@@ -17,13 +17,13 @@ pub(super) struct HostTable {
     /// The name of the table, which is also that of the interface.
     name: String,
     rules: String,
-    /// Whether the guard existed at the last check. It means that the host forwards for Hearth
-    /// alone.
+    /// Whether the guard existed at the last check. It means that the host forwards only for
+    /// Hearth.
     is_guarded: bool,
 }
 
 impl HostTable {
-    /// Loads the table and makes the host forward.
+    /// Loads the table and enables forwarding on the host.
     pub(super) fn load(name: &str, rules: String) -> io::Result<Self> {
         let _lock = lock()?;
         let mut table = Self {
@@ -41,8 +41,8 @@ impl HostTable {
         self.put_back()
     }
 
-    /// Removes the table. If the host did not forward before the first worker, the last worker ends
-    /// the forwarding.
+    /// Removes the table. If the host did not forward before the first worker, the last worker
+    /// disables forwarding.
     pub(super) fn remove(&mut self) -> io::Result<()> {
         let _lock = lock()?;
         // The guard shows whether the host forwards for others too. So it must be restored first if
@@ -58,7 +58,7 @@ impl HostTable {
 
     /// Restores the tables if the worker's table is missing.
     ///
-    /// If all tables were deleted, the operator did not mean Hearth's. If the guard alone was
+    /// If all tables were deleted, the operator did not mean Hearth's. If only the guard was
     /// deleted, the operator wants the host to forward for others.
     fn put_back(&mut self) -> io::Result<bool> {
         let tables = tables()?;
@@ -72,9 +72,9 @@ impl HostTable {
 
     /// Loads the worker's table, and the guard if the host did not forward.
     ///
-    /// The guard comes before the forwarding, so that such a host never forwards for others. Both
-    /// tables are loaded or none, because a kernel may lack a feature that the worker's table
-    /// needs.
+    /// The guard is loaded before forwarding is enabled, so that such a host never forwards for
+    /// others. Both tables are loaded or none, because a kernel may lack a feature that the
+    /// worker's table needs.
     fn put(&mut self) -> io::Result<()> {
         let load = |rules: &str| run_nft(rules).map_err(named("load the host's rules"));
         let is_forwarding = fs::read_to_string(FORWARDING)?.trim() != "0";
@@ -94,7 +94,7 @@ fn tables() -> io::Result<String> {
     nft(&["list", "tables", "ip"], "")
 }
 
-/// Takes the lock for changes of the settings that all workers of a host share.
+/// Takes the lock for changes to the settings that all workers of a host share.
 fn lock() -> io::Result<File> {
     let file = File::open(FORWARDING)?;
     file.lock()?;
@@ -111,7 +111,7 @@ mod tests {
     use super::super::watch::Watched;
     use super::*;
 
-    /// Runs a test in a namespace that stands for a host without forwarding. Only root can make
+    /// Runs a test in a namespace that simulates a host without forwarding. Only root can create
     /// one. The test gets a function that starts a worker.
     fn on_a_host(test: impl FnOnce(&dyn Fn() -> (Router, Watched)) + Send + 'static) {
         if !nix::unistd::geteuid().is_root() {
@@ -130,7 +130,7 @@ mod tests {
         std::thread::spawn(host).join().unwrap();
     }
 
-    /// Returns whether the host forwards, and whether it does so for workers alone.
+    /// Returns whether the host forwards, and whether it does so only for workers.
     fn state() -> (bool, bool) {
         let forwarding = fs::read_to_string(FORWARDING).unwrap();
         (

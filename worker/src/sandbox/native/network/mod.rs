@@ -8,12 +8,12 @@
 //!
 //! Each worker has a namespace between its sandboxes and the host. It keeps every sandbox out of
 //! the host's tables: the host sees one interface and one nftables table per worker. Everything but
-//! the table ends with the worker, and the next worker of that name replaces the table. A host that
-//! did not forward has one more table, which all its workers share.
+//! the table disappears with the worker, and the next worker of that name replaces the table. A
+//! host that did not forward has one more table, which all its workers share.
 //!
-//! [`rules`] makes the rules as text. [`router`], [`host`] and [`attach`] apply them, and [`watch`]
-//! restores them when they are deleted. Sandboxes in private networks have routers of their own:
-//! [`private`] makes them, and [`firewall`] has their rules.
+//! [`rules`] generates the rules as text. [`router`], [`host`] and [`attach`] apply them, and
+//! [`watch`] restores them when they are deleted. Sandboxes in private networks have routers of
+//! their own: [`private`] creates them, and [`firewall`] has their rules.
 
 mod attach;
 mod firewall;
@@ -50,12 +50,12 @@ pub struct NetworkConfig {
     pub allow: Vec<Destination>,
     /// The destinations that are not reachable.
     pub deny: Vec<Destination>,
-    /// The bandwidth of one sandbox in each direction, in bytes a second.
+    /// The bandwidth of one sandbox in each direction, in bytes per second.
     pub bandwidth_bytes: u64,
 }
 
-/// The way to the outside network: attached namespaces made beforehand, and the `/etc/resolv.conf`
-/// for sandboxes with a network.
+/// The egress path to the outside network: attached namespaces created in advance, and the
+/// `/etc/resolv.conf` for sandboxes with a network.
 #[derive(Debug)]
 pub(crate) struct Egress {
     pub(crate) netns: Prebuilt<Netns>,
@@ -71,7 +71,7 @@ fn named(step: impl std::fmt::Display) -> impl FnOnce(io::Error) -> io::Error {
 }
 
 impl Egress {
-    /// Makes the router, then keeps `size` attached namespaces ready. `state_dir` holds the
+    /// Creates the router, then keeps `size` attached namespaces ready. `state_dir` holds the
     /// `resolv.conf` that sandboxes mount. Blocks.
     pub(crate) fn start(config: &NetworkConfig, state_dir: &Path, size: usize) -> io::Result<Self> {
         let dns = if config.dns.is_empty() {
@@ -89,8 +89,8 @@ impl Egress {
             bandwidth_bytes: config.bandwidth_bytes,
             has_brief_lookups: router::run_nft(&rules::brief_lookups()).is_ok(),
         };
-        // The thread that makes namespaces also makes the router, because this thread can stay in
-        // another namespace. It reports the result over the channel.
+        // The thread that creates namespaces also creates the router, because this thread can stay
+        // in another namespace. It reports the result over the channel.
         let (sender, receiver) = mpsc::channel();
         let mut router = None;
         let mut serial = 0;
@@ -98,7 +98,7 @@ impl Egress {
             if router.is_none() {
                 match router::make(&policy) {
                     Ok((made, watched)) => {
-                        // The receiver is closed if the start was given up.
+                        // The receiver is closed if the start was abandoned.
                         let _ = sender.send(Ok(watched));
                         router = Some(made);
                     }
@@ -117,7 +117,7 @@ impl Egress {
         let watched = receiver
             .recv()
             .map_err(|_| io::Error::other("the thread that makes networks has ended"))??;
-        // Only after the router's start the kernel surely has the table.
+        // The kernel is only guaranteed to have the table after the router has started.
         flows::make_room(host_memory_mib());
         Ok(Self {
             netns,
@@ -127,12 +127,13 @@ impl Egress {
         })
     }
 
-    /// Removes the host's table and the file. The interface ends with the last descriptor. Blocks.
+    /// Removes the host's table and the file. The interface disappears with the last descriptor.
+    /// Blocks.
     pub(crate) fn remove(self) {
         if let Err(error) = self.watch.end() {
             tracing::warn!(%error, "an unused nftables table cannot be deleted from the host");
         }
-        // The next start writes it anew.
+        // The next start rewrites it.
         let _ = std::fs::remove_file(&self.resolv_conf);
     }
 }

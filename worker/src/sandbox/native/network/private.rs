@@ -6,8 +6,8 @@
 //! ```
 //!
 //! The host gets no address, no route and no rule. So networks may overlap with each other and with
-//! the host's own, and everything ends with the worker. In the default VPC, `eth0` leads to the
-//! worker's router instead, as that of a sandbox does.
+//! the host's own, and everything disappears with the worker. In the default VPC, `eth0` leads to
+//! the worker's router instead, as that of a sandbox does.
 
 use std::fs::{self, File};
 use std::io;
@@ -35,8 +35,8 @@ use super::rules::Policy;
 use super::{named, resolv};
 use crate::sandbox::private::{PrivateInterface, PrivateLink};
 
-/// The number of serial numbers for the links to sandboxes. Links of ended sandboxes stay for a
-/// moment, so their numbers are not used again soon.
+/// The number of serial numbers for the links to sandboxes. Links of exited sandboxes stay for a
+/// moment, so their numbers are not reused soon.
 const SERIALS: u32 = 1 << 30;
 
 /// The router of one interface.
@@ -45,12 +45,12 @@ pub(crate) struct PrivateRouter {
     kernel: Arc<Kernel>,
     resolv_conf: PathBuf,
     serial: AtomicU32,
-    /// The guard that ends the threads of waiting links. They would keep the namespace, and with it
-    /// an address that another worker may get.
+    /// The guard that stops the threads of waiting links. They would keep the namespace alive, and
+    /// with it an address that another worker may get.
     alive: DropGuard,
 }
 
-/// The parts of a router that the kernel has.
+/// The kernel resources of a router.
 #[derive(Debug)]
 struct Kernel {
     namespace: File,
@@ -59,7 +59,7 @@ struct Kernel {
     announcer: Option<(OwnedFd, [u8; 6])>,
 }
 
-/// Starts work on a thread of its own, because the work moves its thread to other namespaces.
+/// Starts work on a dedicated thread, because the work moves its thread to other namespaces.
 fn spawn<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> io::Result<oneshot::Receiver<io::Result<T>>> {
@@ -69,7 +69,7 @@ fn spawn<T: Send + 'static>(
     Ok(result)
 }
 
-/// Runs work on a thread of its own, and returns its result.
+/// Runs work on a dedicated thread, and returns its result.
 async fn on_own_thread<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
@@ -77,7 +77,7 @@ async fn on_own_thread<T: Send + 'static>(
 }
 
 impl PrivateRouter {
-    /// Makes a router in an unused namespace. `dir` gets the file with the name servers.
+    /// Creates a router in an unused namespace. `dir` gets the file with the name servers.
     pub(crate) async fn open(
         namespace: File,
         (interface, subnet): (&Interface, &Subnet),
@@ -101,7 +101,7 @@ impl PrivateRouter {
 }
 
 impl Kernel {
-    /// Builds the router. The calling thread begins in the host's namespace.
+    /// Builds the router. The calling thread starts in the host's namespace.
     fn make(
         namespace: File,
         primary: Ipv4Addr,
@@ -153,7 +153,7 @@ impl Kernel {
         Ok((router, inside))
     }
 
-    /// Tells the hosts of the network that an address is here.
+    /// Announces to the network's hosts that an address is here.
     fn announce(&self, address: Ipv4Addr) {
         if let Some((socket, mac)) = &self.announcer {
             let frame = announcement(*mac, address);
@@ -163,7 +163,7 @@ impl Kernel {
     }
 }
 
-/// A link whose thread waits for the address. The thread ends when the link or its router is
+/// A link whose thread waits for the address. The thread exits when the link or its router is
 /// dropped.
 #[derive(Debug)]
 struct WaitingLink {
@@ -174,13 +174,13 @@ struct WaitingLink {
 impl PrivateLink for WaitingLink {
     fn assign(self: Box<Self>, address: Ipv4Addr) -> BoxFuture<'static, io::Result<()>> {
         let (given, assigned) = (self.address, self.assigned);
-        // A thread that has ended does not answer.
+        // A thread that has exited does not respond.
         let _ = given.send(address);
         Box::pin(async { assigned.await.map_err(io::Error::other)? })
     }
 }
 
-/// Stops the first device of a namespace, if the namespace has one.
+/// Brings down the first device of a namespace, if the namespace has one.
 async fn down(handle: &Handle) -> io::Result<()> {
     let change = LinkUnspec::new_with_index(INSIDE).down().build();
     match handle.link().set(change).execute().await.map_err(io_error) {
@@ -215,7 +215,7 @@ async fn route(router: &Handle, (primary, prefix): (Ipv4Addr, u8), link: &Link) 
     Ok(())
 }
 
-/// Returns a socket that sends frames by the uplink and receives none, with the uplink's MAC
+/// Returns a socket that sends frames through the uplink and receives none, with the uplink's MAC
 /// address.
 fn arp_socket() -> io::Result<(OwnedFd, [u8; 6])> {
     let of_uplink = nix::ifaddrs::getifaddrs()?.filter(|one| one.interface_name == UPLINK);
@@ -273,7 +273,7 @@ impl PrivateInterface for PrivateRouter {
             Ok(())
         })?;
         if is_linked.await.is_err() {
-            // The thread has ended, and its result is the reason.
+            // The thread has exited, and its result is the reason.
             ended.await.map_err(io::Error::other)??;
         }
         Ok(Box::new(WaitingLink { address, assigned }))

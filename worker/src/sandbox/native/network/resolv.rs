@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 /// loopback, and the second names the real servers.
 const FILES: [&str; 2] = ["/etc/resolv.conf", "/run/systemd/resolve/resolv.conf"];
 
-/// The most servers in the file. A stub resolver uses the first three.
+/// The maximum number of servers in the file. A stub resolver uses the first three.
 const SERVERS_MAX: usize = 3;
 
 /// Returns the IPv4 servers of a `resolv.conf`, without loopback addresses. Those belong to the

@@ -1,5 +1,5 @@
-//! The router namespace of a worker, with its connection to the host. It is made once and lives as
-//! long as this process.
+//! The router namespace of a worker, with its connection to the host. It is created once and lives
+//! as long as this process.
 
 use std::fs::{self, File};
 use std::io::{self, Write as _};
@@ -18,14 +18,14 @@ use super::watch::{Watched, addresses_here};
 use super::{current_namespace, named};
 
 /// The number of uplinks, with four addresses each. They have the lower half of 198.18.0.0/15. RFC
-/// 2544 reserves this range for tests of devices, so no network uses it.
+/// 2544 reserves this range for device benchmarking, so no network uses it.
 const UPLINKS: u32 = 16_384;
 const UPLINK_BASE: u32 = u32::from_be_bytes([198, 18, 0, 0]);
 
-/// The number of uplinks tried before the start is given up. A host can have as many workers.
+/// The number of uplinks tried before the start fails. A host can have this many workers.
 const TRIES_MAX: u32 = 512;
 
-/// The router, for the thread that made it.
+/// The router, for the thread that created it.
 pub(super) struct Router {
     /// The async runtime for the connections to the kernel.
     pub(super) runtime: Runtime,
@@ -48,7 +48,7 @@ impl Router {
     }
 }
 
-/// Converts an error of the kernel into one of the standard library, with its number.
+/// Converts a kernel error into a standard I/O error, preserving its error number.
 pub(super) fn io_error(error: rtnetlink::Error) -> io::Error {
     match error {
         rtnetlink::Error::NetlinkError(message) => message.to_io(),
@@ -64,7 +64,7 @@ pub(super) fn connect(runtime: &Runtime) -> io::Result<Handle> {
     Ok(handle)
 }
 
-/// Makes the router, and leaves the calling thread in its namespace. Also returns the rules that
+/// Creates the router, and leaves the calling thread in its namespace. Also returns the rules that
 /// [`super::watch`] must maintain.
 pub(super) fn make(policy: &Policy) -> io::Result<(Router, Watched)> {
     let Router {
@@ -111,16 +111,16 @@ fn address(number: u32, host: u32) -> Ipv4Addr {
     Ipv4Addr::from_bits(UPLINK_BASE + 4 * (number % UPLINKS) + host)
 }
 
-/// Activates an interface. The second interface of a pair cannot be made active.
+/// Brings an interface up. The second interface of a pair cannot be created in the up state.
 pub(super) async fn up(handle: &Handle, index: u32) -> io::Result<()> {
     let change = LinkUnspec::new_with_index(index).up().build();
     handle.link().set(change).execute().await.map_err(io_error)
 }
 
-/// Makes the pair of interfaces between host and router, and gives both ends their addresses. It
-/// uses the first free number.
+/// Creates the veth pair between host and router, and gives both ends their addresses. It uses the
+/// first free number.
 async fn uplink(host: &Handle, router: &Handle, namespace: &File) -> io::Result<u32> {
-    // The index is far above those of other programs. It identifies both ends without a look-up.
+    // The index is far above those of other programs. It identifies both ends without a lookup.
     let index = |number: u32| 1_000_000 + number;
     for number in 0..TRIES_MAX {
         let peer = LinkUnspec::new_with_name(UPLINK)

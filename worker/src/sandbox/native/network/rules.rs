@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 /// The addresses that are denied by default. They belong to the cluster itself or to no host:
 /// - this host and network, loopback
-/// - link-local, with the metadata services of clouds
+/// - link-local, with cloud metadata services
 /// - the range of sandboxes and uplinks
 /// - multicast, reserved and broadcast
 ///
@@ -29,18 +29,18 @@ pub(super) const DENIED: [&str; 8] = [
     "240.0.0.0/4",
 ];
 
-/// The most TCP connections of one sandbox at a time, so that no sandbox fills the host's table of
-/// connections. This is twice the number of its descriptors, because the table keeps a connection
-/// for a while after its socket is closed.
+/// The maximum number of concurrent TCP connections per sandbox, so that no sandbox fills the
+/// host's connection tracking table. This is twice the number of its descriptors, because the table
+/// keeps a connection for a while after its socket is closed.
 pub(super) const TCP_FLOWS_MAX: u64 = 2 * SANDBOX_DESCRIPTORS;
 
-/// The most other flows of one sandbox, counted separately. The table keeps a UDP flow for half a
-/// minute.
+/// The maximum number of other flows per sandbox, counted separately. The table keeps a UDP flow
+/// for half a minute.
 pub(super) const OTHER_FLOWS_MAX: u64 = 4 * TCP_FLOWS_MAX;
 
-/// The most flows of one sandbox to name servers, counted among the other flows. All sandboxes of a
-/// host send lookups from its address, which has 64,512 ports towards one server. Some 125
-/// sandboxes at this limit use up these ports.
+/// The maximum number of flows from one sandbox to name servers, counted among the other flows. All
+/// sandboxes of a host send lookups from its address, which has 64,512 ports towards one server.
+/// About 125 sandboxes at this limit use up these ports.
 const LOOKUPS_MAX: u64 = 512;
 
 /// The counted kinds of flows: the match, the nftables set and the limit.
@@ -54,12 +54,12 @@ const FLOWS: [(&str, &str, u64); 3] = [
     ("meta l4proto != tcp", "other_flows", OTHER_FLOWS_MAX),
 ];
 
-/// The rule that drops lookups of names from the table after 5 s without a packet. That is longer
-/// than a resolver waits. With it, 100 lookups a second stay below their limit.
+/// The rule that expires DNS lookups from the table after 5 s without a packet. That is longer than
+/// a resolver waits. With it, 100 lookups a second stay below their limit.
 const BRIEF: &str =
     "ct timeout brief { protocol udp; l3proto ip; policy = { unreplied : 5, replied : 5 }; }";
 
-/// Returns a table that is deleted as soon as it is loaded. A kernel refuses it if it cannot expire
+/// Returns a table that is deleted as soon as it is loaded. A kernel rejects it if it cannot expire
 /// lookups sooner than other flows.
 pub(super) fn brief_lookups() -> String {
     format!("table ip hearth_probe {{\n{BRIEF}\n}}\ndelete table ip hearth_probe\n")
@@ -81,7 +81,7 @@ pub struct Destination {
     port: Option<u16>,
 }
 
-/// The error for a text that is no [`Destination`].
+/// The error for a string that is not a valid [`Destination`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
     "{0:?} is not an IPv4 address, a network as 10.0.0.0/8, or either with a port as 10.0.0.5:5432"
@@ -224,8 +224,8 @@ impl Policy {
         rules.join("\n")
     }
 
-    /// Returns the router's table. A forbidden packet gets an answer, so that the function learns
-    /// of it at once.
+    /// Returns the router's table. A forbidden packet is explicitly rejected, so that the function
+    /// learns of it immediately.
     pub(super) fn router(&self) -> String {
         let mut rules = format!("table ip hearth {{\n{}", self.declarations());
         let mut line = |text: &str| {
@@ -236,12 +236,12 @@ impl Policy {
         line(&self.rates(UPLINK));
         line("ct state established,related accept");
         line(&format!("iifname \"{UPLINK}\" drop"));
-        // This rule refuses packets from one sandbox to another.
+        // This rule rejects packets from one sandbox to another.
         line(&format!(
             "oifname != \"{UPLINK}\" reject with icmp admin-prohibited"
         ));
         line(&self.counted());
-        // The host refuses these packets itself, but not in the moments when its rules are deleted.
+        // The host rejects these packets itself, but not while its rules are deleted.
         line(&format!(
             "ip daddr @{HOST} reject with icmp admin-prohibited"
         ));
@@ -257,7 +257,7 @@ impl Policy {
         ));
         line("accept");
         line("}");
-        // The router answers only to say that a packet is forbidden.
+        // The router replies only to report that a packet is forbidden.
         line("chain input { type filter hook input priority 0; policy drop;");
         line(&format!(
             "iifname != \"{UPLINK}\" reject with icmp admin-prohibited"
@@ -281,11 +281,11 @@ impl Policy {
         if self.has_brief_lookups {
             line(BRIEF);
         }
-        // This chain refuses packets to the host itself: to its services, and to other nodes of the
+        // This chain rejects packets to the host itself: to its services, and to other nodes of the
         // cluster on it.
         //
         // The check comes before the host redirects packets. A published port counts as the host's
-        // service, whichever process or container answers at it. An address that is not the host's
+        // service, whichever process or container listens on it. An address that is not the host's
         // own does not count, such as that of a Kubernetes service.
         line("chain prerouting { type filter hook prerouting priority -150; policy accept;");
         if self.has_brief_lookups {
@@ -304,8 +304,8 @@ impl Policy {
             "iifname \"{name}\" fib daddr type local reject with icmp admin-prohibited"
         ));
         line("}");
-        // This chain refuses the other packets that end at the host: broadcasts, and packets that
-        // were redirected to it.
+        // This chain rejects the other packets that are delivered to the host: broadcasts, and
+        // packets that were redirected to it.
         line("chain input { type filter hook input priority -10; policy accept;");
         line(&format!(
             "iifname \"{name}\" ct state established,related accept"
@@ -356,15 +356,15 @@ pub(super) fn host_addresses(addresses: &BTreeSet<Ipv4Addr>) -> String {
     rules
 }
 
-/// The start of the names of all uplinks on a host.
+/// The name prefix of all uplinks on a host.
 pub(super) const PREFIX: &str = "hearth";
 
-/// The name of the table that all workers of a host share. It exists where the host forwards for
-/// Hearth alone.
+/// The name of the table that all workers of a host share. It exists where the host forwards only
+/// for Hearth.
 pub(super) const GUARD: &str = "hearth";
 
 /// Returns rules that delete a table. Rules that replace a table begin with these. The table is
-/// added first, so that its deletion is no error where it does not exist.
+/// added first, so that its deletion is not an error where it does not exist.
 pub(super) fn emptied(table: &str) -> String {
     format!("table ip {table} {{}}\ndelete table ip {table}\n")
 }
@@ -384,12 +384,13 @@ fn names(tables: &str) -> impl Iterator<Item = &str> {
     lines.filter_map(|line| line.strip_prefix("table ip "))
 }
 
-/// Whether a table exists, by the output of `nft list tables ip`.
+/// Whether a table exists, according to the output of `nft list tables ip`.
 pub(super) fn has_table(tables: &str, table: &str) -> bool {
     names(tables).any(|name| name == table)
 }
 
-/// Whether the guard exists and no worker's table does, by the output of `nft list tables ip`.
+/// Whether the guard exists and no worker's table does, according to the output of `nft list tables
+/// ip`.
 pub(super) fn is_guard_alone(tables: &str) -> bool {
     names(tables)
         .filter(|name| name.starts_with(PREFIX))

@@ -1,6 +1,6 @@
 //! The thread that restores a worker's rules after they were deleted. A tool that reloads a host's
-//! firewall often deletes all rules first, also those of other programs. Debian's `systemctl reload
-//! nftables` does this with `nft flush ruleset`.
+//! firewall often deletes all rules first, including those of other programs. Debian's `systemctl
+//! reload nftables` does this with `nft flush ruleset`.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -18,8 +18,8 @@ use super::host::HostTable;
 use super::router::run_nft;
 use super::rules::host_addresses;
 
-/// The time between two checks. A check takes some 10 ms. Until the next check, most connections of
-/// functions fail, but functions cannot reach the host either.
+/// The time between two checks. A check takes about 10 ms. Until the next check, most connections
+/// of functions fail, but functions cannot reach the host either.
 const PERIOD: Duration = Duration::from_secs(5);
 
 /// The rules and addresses that the thread checks.
@@ -63,10 +63,10 @@ pub(super) fn addresses_here() -> io::Result<BTreeSet<Ipv4Addr>> {
         .collect())
 }
 
-/// The thread that checks the rules. It ends when this value is dropped.
+/// The thread that checks the rules. It exits when this value is dropped.
 #[derive(Debug)]
 pub(super) struct Watch {
-    /// A channel without messages. The thread ends when it closes.
+    /// A channel without messages. The thread exits when it closes.
     alive: mpsc::Sender<()>,
     thread: JoinHandle<HostTable>,
 }
@@ -87,8 +87,8 @@ impl Watch {
         Ok(Self { alive, thread })
     }
 
-    /// Ends the thread and removes the host's table. The calling thread is in the host's namespace.
-    /// Blocks.
+    /// Stops the thread and removes the host's table. The calling thread is in the host's
+    /// namespace. Blocks.
     pub(super) fn end(self) -> io::Result<()> {
         drop(self.alive);
         let ended = self.thread.join();
@@ -106,7 +106,7 @@ mod tests {
     use super::super::rules::Policy;
     use super::*;
 
-    /// The test needs root, because it makes a namespace that stands for the host.
+    /// The test needs root, because it creates a namespace that simulates the host.
     #[test]
     fn the_router_learns_of_new_addresses_of_the_host() {
         if !nix::unistd::geteuid().is_root() {
@@ -116,7 +116,7 @@ mod tests {
             unshare(CloneFlags::CLONE_NEWNET).unwrap();
             let (_router, mut watched) = make(&Policy::example()).unwrap();
             let known = || nft(&["list", "set", "ip", "hearth", "host"], "").unwrap();
-            // The host's end of the uplink is made after the router's rules.
+            // The host's end of the uplink is created after the router's rules.
             assert!(!known().contains("198.18.0.1"), "{}", known());
             watched.look().unwrap();
             setns(&watched.router, CloneFlags::CLONE_NEWNET).unwrap();

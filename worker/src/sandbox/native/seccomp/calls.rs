@@ -1,5 +1,5 @@
 //! The tables of system calls. A call that is in no table does not exist for a function (`ENOSYS`).
-//! So a new call of a later kernel is refused until a developer has reviewed it.
+//! So a new call of a later kernel is denied until a developer has reviewed it.
 
 /// The highest call number in the tables: `mseal`, the same on every architecture.
 pub(super) const LAST_KNOWN: u32 = 462;
@@ -195,7 +195,8 @@ pub(super) const ALLOWED: &[libc::c_long] = &[
     libc::SYS_times,
     libc::SYS_sysinfo,
     libc::SYS_uname,
-    // Users and capabilities. These calls give a function no more rights, and programs use them.
+    // Users and capabilities. These calls give a function no additional rights, and programs use
+    // them.
     libc::SYS_getuid,
     libc::SYS_getgid,
     libc::SYS_geteuid,
@@ -238,7 +239,7 @@ pub(super) const ALLOWED: &[libc::c_long] = &[
     libc::SYS_timer_delete,
     libc::SYS_getrandom,
     // System V objects, in the sandbox's own IPC namespace. POSIX queues are files to Landlock,
-    // which refuses them. They are not allowed here either, so that the result does not depend on
+    // which denies them. They are not allowed here either, so that the result does not depend on
     // the kernel's Landlock support.
     libc::SYS_shmget,
     libc::SYS_shmat,
@@ -311,10 +312,10 @@ pub(super) const ALLOWED_HERE: &[libc::c_long] = &[
 ];
 
 /// The calls that report success without effect. They would write back the file systems of the
-/// whole host. Nothing of a sandbox has to survive a crash anyway.
+/// whole host. Nothing in a sandbox has to survive a crash anyway.
 pub(super) const PRETENDED: &[libc::c_long] = &[libc::SYS_sync, libc::SYS_syncfs];
 
-/// The calls that are refused with EPERM, as a program expects of a call that needs a privilege.
+/// The calls that are denied with EPERM, as a program expects of a call that needs a privilege.
 /// They change the machine, reach into other processes, or have a large attack surface in the
 /// kernel.
 pub(super) const DENIED: &[libc::c_long] = &[
@@ -387,7 +388,7 @@ pub(super) const DENIED: &[libc::c_long] = &[
     libc::SYS_nfsservctl,
 ];
 
-/// The refused calls that only x86 has.
+/// The denied calls that only x86 has.
 #[cfg(target_arch = "x86_64")]
 pub(super) const DENIED_HERE: &[libc::c_long] = &[
     libc::SYS_iopl,

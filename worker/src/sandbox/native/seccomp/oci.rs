@@ -1,9 +1,10 @@
 //! The same rules as the `seccomp` object of an OCI runtime's configuration, for sandboxes that
-//! another program makes.
+//! another program creates.
 //!
 //! The OCI format cannot express two details:
-//! - A refused namespace gives `ENOSYS`, not `EPERM`, because a call can have only one refusal.
-//! - Of the terminal requests only `TIOCSTI` is refused, because conditions on one argument are
+//! - A denied namespace returns `ENOSYS`, not `EPERM`, because a call can have only one denial
+//!   action.
+//! - Of the terminal requests only `TIOCSTI` is denied, because conditions on one argument are
 //!   alternatives.
 
 use serde_json::{Value, json};

@@ -1,21 +1,21 @@
-//! The descriptions of malformed JSON in the words of Jackson, because AWS's answers quote Jackson.
+//! Describes malformed JSON in Jackson's wording, because AWS's error messages quote Jackson.
 
 mod scan;
 
 use self::scan::{Place, Scan};
 
-/// The bytes of the document that Jackson shows.
+/// The number of bytes of the document that Jackson shows.
 const SHOWN_BYTES: usize = 500;
 
-/// The part of the document that an answer may quote. Only an event is quoted. A request body may
-/// have an environment's secrets, and messages are written to logs.
+/// How much of the document an error message may quote. Only events are quoted: a request body may
+/// contain secret environment variables, and messages are logged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Quote {
     Document,
     Nothing,
 }
 
-/// Returns Jackson's sentence about a document that is not JSON.
+/// Returns Jackson's error message for a document that is not JSON.
 pub fn describe(document: &[u8], quote: Quote) -> String {
     tell(document, &source(document, quote), quote)
 }

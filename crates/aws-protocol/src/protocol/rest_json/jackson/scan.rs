@@ -1,13 +1,13 @@
-//! A scanner that reads a document as Jackson's parser of bytes (`UTF8StreamJsonParser`, 2.10 to
-//! 2.14) does, until it finds the mistake. Only documents that another parser refused are scanned.
+//! A scanner that reads a document as Jackson's byte parser (`UTF8StreamJsonParser`, 2.10 to 2.14)
+//! does, until it finds the error. Only documents that another parser rejected are scanned.
 
 use super::Quote;
 
 const VALUES: &str = "(JSON String, Number, Array, Object or token 'null', 'true' or 'false')";
 
-/// The most characters of a word that are shown.
+/// The maximum number of characters shown of a token.
 const TOKEN_MAX_CHARS: usize = 256;
-/// The most arrays and objects within each other. Jackson has this limit since 2.15.
+/// The maximum nesting depth of arrays and objects. Jackson has this limit since 2.15.
 const NESTING_MAX: usize = 1_000;
 
 /// The position of the parser, counted from 1. The column is the one after the last byte that was
@@ -18,7 +18,7 @@ pub(super) struct Place {
     pub(super) column: usize,
 }
 
-/// An array or an object that is open.
+/// An array or object that has not been closed yet.
 struct Open {
     is_object: bool,
     at: Place,
@@ -37,16 +37,16 @@ pub(super) struct Scan<'a> {
     /// The number of bytes that were read.
     read: usize,
     line: usize,
-    /// The offset at which the line begins.
+    /// The offset at which the line starts.
     line_start: usize,
     open: Vec<Open>,
-    /// Whether words of the document may be shown.
+    /// Whether tokens from the document may be shown.
     quote: Quote,
-    /// The text of a position within a sentence.
+    /// Formats a position for use in a message.
     shown: &'a dyn Fn(Place) -> String,
 }
 
-/// The result of a step. An error is the description of the mistake.
+/// The result of a step. The error describes the syntax error.
 type Step<T = ()> = Result<T, String>;
 
 impl<'a> Scan<'a> {
@@ -62,7 +62,7 @@ impl<'a> Scan<'a> {
         }
     }
 
-    /// Returns the first mistake, and the position at which it was noticed.
+    /// Returns the first error, and the position at which it was detected.
     pub(super) fn first_error(mut self) -> (String, Place) {
         if self.text.iter().all(u8::is_ascii_whitespace) {
             let place = Place { line: 1, column: 0 };
@@ -71,7 +71,7 @@ impl<'a> Scan<'a> {
         let what = loop {
             match self.next() {
                 Ok(true) => {}
-                // The mistake is in a part that Jackson would not read.
+                // The error is in a part that Jackson would not read.
                 Ok(false) => break format!("Unexpected end-of-input: expected a value {VALUES}"),
                 Err(what) => break what,
             }
@@ -113,7 +113,7 @@ impl<'a> Scan<'a> {
         Ok(None)
     }
 
-    /// Returns the next byte that is not a space. The end of the document is a mistake here.
+    /// Returns the next byte that is not a space. The end of the document is an error here.
     fn must_follow(&mut self) -> Step<u8> {
         let kind = self.open.last().map_or("root", Open::kind);
         let found = self.skip_space()?;
@@ -232,8 +232,7 @@ impl<'a> Scan<'a> {
         }
     }
 
-    /// Reads the rest of an unknown word, and the byte after it. Returns the description of the
-    /// mistake.
+    /// Reads the rest of an unknown word, and the byte after it. Returns the error message.
     fn token(&mut self, mut begun: String) -> String {
         while let Some(byte) = self.take() {
             if !byte.is_ascii() {
@@ -307,7 +306,7 @@ impl<'a> Scan<'a> {
         }
     }
 
-    /// Reads the rest of a character of several bytes.
+    /// Reads the rest of a multi-byte character.
     fn character(&mut self, first: u8) -> Step {
         let more = match first {
             0xC0..=0xDF => 1,
@@ -322,8 +321,7 @@ impl<'a> Scan<'a> {
                 None => return Err("Unexpected end-of-input in VALUE_STRING".to_owned()),
             }
         }
-        // Jackson accepts half surrogate pairs, and characters in more bytes than necessary.
-        // Functions do not accept them.
+        // Jackson accepts unpaired surrogates and overlong encodings. Functions do not accept them.
         let character = &self.text[self.read - more - 1..self.read];
         match std::str::from_utf8(character) {
             Ok(_) => Ok(()),

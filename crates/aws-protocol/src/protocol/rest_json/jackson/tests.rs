@@ -1,4 +1,4 @@
-//! Tests of Jackson's sentences. Users have seen most of them in AWS's answers.
+//! Tests of Jackson's error messages. Users have seen most of them in AWS's responses.
 
 use super::*;
 

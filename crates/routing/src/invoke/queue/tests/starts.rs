@@ -4,7 +4,7 @@ use hearth_core::worker_health::WorkerHealth;
 
 use super::*;
 
-/// A promised sandbox counts as one sandbox, so the first report with a start shows that start.
+/// A reserved sandbox counts as one sandbox, so the first report with a start shows that start.
 #[test]
 fn a_start_that_a_report_shows_is_not_awaited_any_more() {
     let (queue, a) = (queue(), worker(1, 10, 8_192));
@@ -61,7 +61,7 @@ fn starts_that_a_worker_refused_or_lost_are_no_part_of_the_rate() {
     assert_eq!(starts(lost), 1);
 }
 
-/// A worker that refused for lack of a permit sends a report soon. Until the leader has answered,
+/// A worker that rejected for lack of a permit sends a report soon. Until the leader has responded,
 /// no invocation is sent there again.
 #[test]
 fn a_sandbox_without_a_known_permit_is_not_tried_while_the_leader_is_asked() {
@@ -97,7 +97,7 @@ fn a_permit_moves_away_from_where_the_version_cannot_run() {
     assert_eq!(later.starts[0].0.id, a.id, "it may have that by then");
 }
 
-/// An invocation that a worker refused has the highest number, but has waited longest.
+/// An invocation that a worker rejected has the highest number, but has waited longest.
 #[test]
 fn one_that_waits_again_is_the_last_to_be_refused() {
     let (queue, a) = (queue(), worker(1, 1, 8_192));
@@ -114,8 +114,8 @@ fn one_that_waits_again_is_the_last_to_be_refused() {
     ));
 }
 
-/// The new queue has heard of no worker yet. Without spare permits, its invocations are refused at
-/// once, as in all queues.
+/// The new queue knows no worker yet. Without spare permits, its invocations are rejected at once,
+/// as in all queues.
 #[test]
 fn a_new_queue_waits_for_spare_permits_after_a_refusal() {
     let (busy, new, a, terms) = (queue(), queue(), worker(1, 3, 8_192), terms());
@@ -172,7 +172,7 @@ fn starts_go_to_another_worker_while_a_disk_stalls() {
     a.tables.set_disk_stalls(true);
     assert_eq!(starts(), [(2, 1)]);
     assert!(starts().is_empty(), "once");
-    // All disks stall, so both workers are equally good. Two starts are under way.
+    // All disks stall, so both workers are equally good. Two starts are in progress.
     b.tables.set_disk_stalls(true);
     let _more = (wait(&queue), wait(&queue));
     assert_eq!(starts(), [(1, 1)]);
@@ -220,7 +220,7 @@ fn the_only_permit_moves_from_a_start_to_a_free_sandbox() {
     assert_eq!(plan.need, None, "nobody would send there");
 }
 
-/// Otherwise the leader would give the permit to a worker that was not named, and then take it away
+/// Otherwise the leader would grant the permit to a worker that was not named, and then revoke it
 /// again.
 #[test]
 fn while_a_free_sandbox_lacks_a_permit_all_others_are_named() {
@@ -271,7 +271,7 @@ fn workers_of_no_use_are_named_though_the_queue_does_not_look_at_them() {
     assert_eq!(named(NOW.plus(1_000)), [NodeId(51), NodeId(52)]);
 }
 
-/// A worker with memory for one of two starts sends no answer about the other one.
+/// A worker with memory for one of two starts sends no response about the other one.
 #[test]
 fn a_start_that_never_showed_does_not_keep_the_queue() {
     let (queue, a) = (queue(), worker(1, 9, 8_192));
@@ -317,8 +317,8 @@ fn a_function_whose_version_workers_do_not_know_is_asked_for_anew_once_a_second(
     }
 }
 
-/// Makes a queue with 8 busy sandboxes that served 600 invocations within the last half second, and
-/// with 20 waiting invocations.
+/// Creates a queue with 8 busy sandboxes that served 600 invocations within the last half second,
+/// and with 20 waiting invocations.
 fn busy(worker: &Arc<Worker>) -> (Arc<VersionQueue>, Vec<(Ticket, Receiver)>) {
     let queue = queue();
     for sent in 0..600 {
@@ -384,7 +384,7 @@ fn a_free_sandbox_on_saturated_cpus_waits_while_others_serve_the_queue() {
     let (queue, mut waiting) = busy(&a);
     queue.on_report(&a, free(3, 600), [0, 8], NOW);
     assert_eq!(queue.waiting(), 20, "eight run, and they are fast");
-    // One of the eight ends, and its place is taken.
+    // One of the eight completes, and another invocation takes its place.
     queue.on_ended(&a, free(4, 600), NOW);
     assert_eq!(queue.waiting(), 19);
     a.tables.set_saturated_cpus(0);
